@@ -3,12 +3,12 @@ import Model
 /// The interface through which a shard uses the node's sequencer. The sequencer puts all records of the node in one
 /// order, and assigns offsets to new messages.
 ///
-/// In production, a lock protects the sequencer, which all event loops share. The simulator uses the same sequencer
-/// without the lock. Every record, from any loop or peer, goes to the mailboxes of all loops, ordered by local sequence
-/// number.
+/// In production, all event loops share the sequencer, and a lock protects it. The simulator uses the same sequencer
+/// without the lock. Each loop has a *mailbox*: a queue that receives every record, whether a local loop or a peer
+/// wrote it. The records in a mailbox are ordered by local sequence number.
 package protocol Ledger: AnyObject {
-    /// This node's current origin: its id and its epoch. Only this process assigns offsets in the partitions of this
-    /// origin.
+    /// This node's id and current epoch, together called its *origin*. Only this process assigns offsets in the
+    /// partitions that belong to this origin.
     var origin: Origin { get }
 
     /// The number of cluster members, alive or not, including this node.
@@ -17,7 +17,8 @@ package protocol Ledger: AnyObject {
     /// The oldest version of the wire format that a live member uses.
     var lowestWireVersion: UInt8 { get }
 
-    /// The highest deleted generation of a topic; 0 if none was deleted.
+    /// The newest generation of a topic that has been deleted; 0 if the topic was never deleted. A topic gets a new
+    /// generation each time it is created.
     func deletedGeneration(of name: TopicName) -> UInt32
 
     /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
@@ -29,8 +30,8 @@ package protocol Ledger: AnyObject {
 
     /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
     ///
-    /// - Parameter known: the definition against which the client's permission was checked. The change is refused if
-    ///   the topic's permissions have changed since that check. With nil, the change is unconditional.
+    /// - Parameter known: the topic definition that the caller used to check the client's permission. The change is
+    ///   refused if the topic's permissions have changed since that check. With nil, the change is unconditional.
     func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal>
@@ -51,8 +52,8 @@ package protocol Ledger: AnyObject {
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
-    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again. New
-    ///   records wake the loop only after the mailbox has been emptied.
+    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again.
+    ///   Until the mailbox is empty, new records do not wake the loop.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
     /// In one atomic step, reads the latest offsets of the topics (`heads`) and removes the undelivered records from
@@ -98,8 +99,8 @@ extension Ledger {
     func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {
         let result = publish([draft])[0]
         guard case .failure(.topicUnknown) = result else { return result }
-        // A failure can be ignored here. Either another loop has just created the topic, or the second attempt to
-        // publish reports the reason.
+        // It is safe to ignore a failure to create the topic. If another loop has just created it, the publish below
+        // can succeed. Otherwise, that publish fails and reports the error.
         _ = createTopic(topic)
         return publish([draft])[0]
     }
@@ -113,8 +114,9 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// For a dead-letter topic, the topic that its messages come from; otherwise nil. The creation fails if the source
-    /// topic has been deleted in the meantime. The new topic's generation is never lower than the source's.
+    /// If the new topic is a dead-letter topic, this is the topic that the failed messages come from; otherwise nil.
+    /// The creation fails if that source topic has been deleted in the meantime. The new topic's generation is at least
+    /// as high as the source topic's.
     package let source: TopicDefinition?
 
     package init(

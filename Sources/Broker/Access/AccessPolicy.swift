@@ -1,6 +1,6 @@
 import Model
 
-/// An action on a topic that needs permission.
+/// An action that a user needs permission to perform on a topic.
 package enum AccessAction: String, Sendable, CaseIterable {
     /// Subscribe and read history. Needs Read in the topic's permission mask.
     case read
@@ -44,23 +44,25 @@ package struct Grant: Equatable, Sendable {
 
 /// Decides who may do what, for every protocol.
 ///
-/// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has rights
-/// for the owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
+/// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has separate
+/// rights for the topic's owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
-/// The `topics` claim of a token restricts everybody who uses the token, even an admin. In that claim, `manage` also
-/// allows `create`, and `read` also allows `monitor`.
+/// The `topics` claim of a token restricts everybody who uses the token, even an admin. The claim has no lists for
+/// `create` and `monitor`: its `manage` list applies to `create`, and its `read` list applies to `monitor`.
 ///
 /// Users with `monitor` can read `$audit`. Nobody can write to it.
 package struct AccessPolicy: Equatable, Sendable {
     /// The built-in role that bypasses all role and permission mask checks.
     package static let admin = "admin"
-    /// The role that Centrifugo's clients get if the node has a Centrifugo configuration file. It decides which RPC
-    /// methods they may call. In this role, `{sub}` also matches the names of users of other applications
-    /// (``Principal/isForeign``). In all other roles, it does not.
+    /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
+    /// methods they may call.
+    ///
+    /// This is the only role in which the placeholder `{sub}` also works for a user whose name comes from another
+    /// application (``Principal/isForeign``).
     package static let centrifugo = "centrifugo"
 
-    /// The default roles. A `user` can read, write, create and manage all topics except system topics, and can read the
-    /// reports about schedules.
+    /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
+    /// also read the system topic `$schedules`, which has the reports about schedules.
     package static let standard: AccessPolicy = {
         guard let schedules = try? TopicFilter("$schedules") else { preconditionFailure("$schedules is a filter") }
         return AccessPolicy(
@@ -87,7 +89,7 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
-    /// The reservation that applies if `principal` creates a topic. Reservations do not apply to admins.
+    /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
         isAdmin(principal) ? nil : reservations.first { $0.covers(name) }
     }
@@ -128,7 +130,7 @@ package struct AccessPolicy: Equatable, Sendable {
         return refusalByRoles(of: action, on: name, topic, for: principal)
     }
 
-    /// Like ``refusal(of:on:_:for:)``, but ignores the principal's grants and delegated rights.
+    /// Like ``refusal(of:on:_:for:)``, but ignores ``Principal/grants`` and ``Principal/delegatedRights``.
     private func refusalByRoles(
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
@@ -147,8 +149,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return nil
     }
 
-    /// Explains to operators why `principal` may not perform `action`. If a role is missing, the text lists the roles
-    /// that would allow the action. Returns nil if the action is allowed.
+    /// Explains to operators why `principal` may not perform `action`. If the principal lacks a suitable role, the text
+    /// lists roles that would allow the action. Returns nil if the action is allowed.
     func obstacle(
         to action: AccessAction, _ name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> String? {
@@ -214,9 +216,9 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing. For a system topic, it is enough that the permission mask and
-    /// the token's `topics` claim allow the request. Skipping the roles is safe there, because only an admin can create
-    /// a system topic.
+    /// A request needs the same permission as publishing. For a system topic, however, the principal needs no role, as
+    /// long as the permission mask and the token's `topics` claim allow the request. This is safe, because only an
+    /// admin can create a system topic.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -225,8 +227,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return refusalByRoles(of: .write, on: name, topic, for: principal)
     }
 
-    /// Which of Create, Update and Delete a principal has on a table's rows. The caller must check separately that the
-    /// principal may write to the table.
+    /// Returns the rights (Create, Update, Delete) that a principal has on a table's rows. The caller must check
+    /// separately that the principal may write to the table.
     package func rowRights(on table: TopicDefinition, for principal: Principal) -> PermissionMask.Rights {
         isAdmin(principal)
             ? TopicDefinition.rowRights : table.rights(of: principal).intersection(TopicDefinition.rowRights)
@@ -246,11 +248,11 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    /// Whether an action is allowed on a topic. `isNamed` looks up one action and one topic, either in the roles or in
-    /// the token's claim.
+    /// Whether an action is allowed on a topic. The closure `isNamed` tells whether the user's roles, or the token's
+    /// `topics` claim, explicitly allow a given action on a given topic.
     ///
-    /// This method adds two rules. Users who can read or consume a topic can do the same with its dead letters. To
-    /// consume a topic, a user needs `read`, and either `consume` or `write`.
+    /// This method applies two more rules. Users who can read or consume a topic can do the same with its dead-letter
+    /// topic. To consume a topic, a user needs `read`, and either `consume` or `write`.
     private static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
@@ -329,8 +331,8 @@ extension TopicDefinition {
         return kind == .stream && settings.permission.guest.contains(needed)
     }
 
-    /// The rights that the permission mask grants to a principal as a guest, as the owner, and as a member of one of
-    /// the topic's groups.
+    /// The principal's combined rights in the permission mask. Everybody gets the guest rights. The owner also gets the
+    /// owner rights, and a member of one of the topic's groups also gets the group rights.
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
         let mask = settings.permission
         var rights = mask.guest

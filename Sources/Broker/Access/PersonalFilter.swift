@@ -8,7 +8,7 @@ package struct PersonalFilter: Equatable, Sendable {
     /// Whether the filter can match system topics. It cannot if its first level is a wildcard or the placeholder.
     private let isForSystem: Bool
 
-    /// Returns nil if the text does not contain the placeholder.
+    /// Parses a filter. Returns nil if no level of `text` is the placeholder `{sub}`.
     ///
     /// - Throws: an error if the text is not a valid filter after the placeholder is replaced with a name.
     package init?(_ text: String) throws(TopicNameError) {

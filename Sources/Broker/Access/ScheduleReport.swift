@@ -3,15 +3,15 @@ import Model
 
 /// The message that the cluster publishes after each run of a schedule.
 ///
-/// The message names the topics that the schedule reads or publishes to. Users can see the message if they created the
-/// schedule, or if all of these topics are streams that they can read in full.
+/// The message lists the topics that the schedule reads or publishes to. The schedule's creator can see the message.
+/// Other users can see it if every listed topic is a stream and they may read all of its messages.
 package enum ScheduleReport {
     /// The topic to which the reports are published.
     package static let topic = "$schedules"
-    /// The JSON key of the topics' names.
+    /// The JSON key under which a report lists the schedule's topics.
     package static let topicsKey: StaticString = "topics"
 
-    /// The JSON key of the name of the user who created the schedule.
+    /// The JSON key under which a report names the schedule's creator.
     package static let ownerKey: StaticString = "owner"
 
     /// The topics that an action reads or publishes to, without duplicates.

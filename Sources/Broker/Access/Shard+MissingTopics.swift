@@ -10,14 +10,16 @@ extension Shard {
         return denial ?? access.refusalOfMissing(name, action, for: principal)
     }
 
-    /// The predicted definition of a topic that does not exist yet. It decides whether `principal` may already
-    /// subscribe to the topic. The result is nil if only the roles decide.
+    /// Predicts the definition of a topic that does not exist yet. The shard checks the predicted permission mask to
+    /// decide whether `principal` may subscribe. Returns nil if there is no prediction; only the roles decide in that
+    /// case.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? access.expectedDefinition(of: name, for: principal)
     }
 
-    /// The definition against which permissions are checked if a topic does not exist. Only dead-letter topics and the
-    /// reserved topics of an application (``TopicReservation``) can have one. Otherwise, the result is nil.
+    /// Returns a substitute definition for checking permissions on a topic that does not exist. Only dead-letter topics
+    /// and topics that are reserved for an application (``TopicReservation``) can have a substitute. For all other
+    /// topics, the result is nil.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
         guard let source = name.deadLetterSource else { return access.expectedChannel(name, for: principal) }
         return topics[source]?.definition ?? access.expectedChannel(source, for: principal)

@@ -1,17 +1,17 @@
 import Model
 
 /// The topic names that are reserved for the channels of a Pusher or Centrifugo application. The application owns these
-/// topics, no matter who creates them. Otherwise, a user could create an unused channel first, and lock the application
-/// out.
+/// topics, no matter who creates them. Otherwise, a user could create a channel's topic before the application does,
+/// and lock the application out.
 package struct TopicReservation: Equatable, Sendable {
-    /// The name that the reserved topics get as their owner, and also as their only group.
+    /// The owner of the reserved topics. Each of these topics also gets one group, which has the same name.
     let owner: String
     /// The permission mask of the topics that the application itself creates.
     let channelPermission: PermissionMask
     private let prefix: String
     private let includesDeeperLevels: Bool
 
-    /// - Parameter includesDeeperLevels: whether a name can contain slashes after the prefix.
+    /// - Parameter includesDeeperLevels: whether to also reserve names that contain slashes after the prefix.
     package init(
         prefix: String, includesDeeperLevels: Bool, owner: String, channelPermission: PermissionMask = .standard
     ) {

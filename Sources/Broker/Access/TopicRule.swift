@@ -3,9 +3,10 @@ import Model
 /// Settings for new topics whose names match a filter. The first matching rule applies.
 package struct TopicRule: Equatable, Sendable {
     package let filter: TopicFilter
-    /// Whether the first publish or subscription creates the topic, if the user may create it; default false.
+    /// Whether a missing topic is created by the first publish or subscription; default false. The user needs
+    /// permission to create the topic.
     package var isCreatedOnUse = false
-    /// Where a topic that is created on first use stores its messages; default on disk.
+    /// Where the topic stores its messages if it is created on first use. The default is on disk.
     package var durability = TopicDefinition.Durability.disk
     /// The retention to use if the creator specifies none; nil for the node's default.
     package var retention: Retention?

@@ -2,7 +2,8 @@ import Model
 
 /// Limits how much each user can add to `$audit`, so that nobody can evict other users' entries.
 ///
-/// Once a user's daily quota is used up, further actions are only counted. The counts are recorded once per hour.
+/// Once a user's daily quota is used up, that user's actions no longer get their own entries. The node counts these
+/// actions instead, and writes a summary to `$audit` once per hour.
 package struct AuditQuota {
     /// Each user's daily quota on each node: 512 KiB, enough for about 1,500 actions.
     ///
@@ -42,8 +43,8 @@ package struct AuditQuota {
         return true
     }
 
-    /// Returns one summary action for each user who exceeded the quota, and resets the counts. Does this at most once
-    /// per hour.
+    /// Returns a summary for each user who exceeded the quota, and resets the counts. A summary says how many actions
+    /// got no audit entry. Summaries are returned at most once per hour.
     ///
     /// - Parameter isLast: whether to return the summaries immediately, because the node is shutting down.
     package mutating func drainSummaries(

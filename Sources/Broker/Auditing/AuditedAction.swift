@@ -51,8 +51,8 @@ package struct AuditedAction: Equatable, Sendable {
     }
 
     /// Whether the action belongs in the audit log. Invalid requests are left out, because they change nothing and
-    /// violate no permission. They could also fill the log: for example, a client may try to create the same topic
-    /// every time it starts.
+    /// violate no permission. Recording them could also fill the log: for example, a client may try to create an
+    /// existing topic every time it starts.
     var isWorthRecording: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true

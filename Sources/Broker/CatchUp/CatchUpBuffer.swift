@@ -4,7 +4,7 @@ import Model
 /// The most recent messages of a topic. The log is always a little behind the live stream. A subscriber that catches up
 /// therefore reads the log first, and then takes the remaining messages from this buffer.
 ///
-/// The buffer is empty unless a session or a queue group reads the topic from the log.
+/// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
     /// The local sequence number at which the buffer starts. The buffer holds every later message of the topic.

@@ -6,8 +6,8 @@ import DequeModule
 package struct SessionReads<Job> {
     private var waiting = Deque<Job>()
     private var runningCount = 0
-    /// How many topic names the session has scanned for list-topics requests since its last pause. The session pauses
-    /// regularly to let other sessions run.
+    /// How many topic names the session has scanned for `listTopics` requests since the scan last paused. A long scan
+    /// pauses regularly, so that other sessions can run.
     package private(set) var namesChecked = 0
 
     package init() {}
@@ -17,7 +17,7 @@ package struct SessionReads<Job> {
     /// Removes and returns the oldest job; nil if there is none, or if `limit` reads are running.
     package mutating func dequeue(limit: Int) -> Job? { runningCount < limit ? waiting.popFirst() : nil }
 
-    /// Returns an unfinished job to the front of the queue.
+    /// Puts an unfinished job back at the front of the queue.
     package mutating func requeue(_ job: Job) { waiting.prepend(job) }
 
     /// Counts a read that was sent to the log.

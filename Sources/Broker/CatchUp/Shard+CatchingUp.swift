@@ -8,8 +8,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        // Do not count an HTTP request as a slow consumer. It reports congestion only in order to receive its result
-        // one chunk at a time.
+        // Do not count an HTTP request as a slow consumer. Such a request reports congestion on purpose, to make the
+        // shard send the result one chunk at a time.
         if sessions[sessionIndex].dialect != Session.requestDialect { counters[.congestions] += 1 }
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
@@ -47,8 +47,8 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        // The page may contain records that this loop has not delivered yet. Deliver them first, so that a reader that
-        // has caught up can join the live stream at once.
+        // The page may contain records that are still waiting in this event loop's mailbox. Deliver the waiting records
+        // first, so that a reader that has caught up can join the live stream at once.
         if case .success(let page) = result, page.reached > topics.deliveredThrough {
             deliver(ledger.drainMailbox(), &turn)
         }
@@ -108,8 +108,8 @@ extension Shard {
         }
     }
 
-    /// Continues the catch-up of a reader that has no read in progress. If the reader has caught up, it joins the live
-    /// stream. Otherwise, it reads the next page.
+    /// Takes the next step for a subscriber that is catching up from the log. If the subscriber has caught up, it joins
+    /// the live stream. Otherwise, a read of the next page is queued. Does nothing while a read is in progress.
     func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !sessions[sessionIndex].isCongested
@@ -162,8 +162,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Starts the read for a request. The request may have waited in the queue, so the topic and the permission to read
-    /// it are checked again.
+    /// Starts a log read that a client requested. The request may have waited in the queue, so this method checks again
+    /// that the topic exists and that the client may read it.
     private func start(
         _ read: TopicRead, for purpose: ReadPurpose, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -197,8 +197,8 @@ extension Shard {
         return id
     }
 
-    /// Moves a reader to the live stream if it has caught up, or if the topic's catch-up buffer holds all the messages
-    /// that it still needs. Returns whether the reader is now live.
+    /// Moves a reader from the log to the live stream if possible, and returns whether it did. This is possible if the
+    /// reader has caught up, or if the reader's remaining messages are all in the topic's catch-up buffer.
     private func joinLiveIfCaughtUp(
         _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {

@@ -31,8 +31,8 @@ extension Shard {
         }
     }
 
-    /// Delivers one message to a reader. If offsets are missing before the message, they are reported as a gap, and the
-    /// parameter `jump` gives the reason. If `jump` is nil, no gap is reported.
+    /// Delivers one message to a reader. Offsets may be missing between the reader's cursor and this message. If `jump`
+    /// is set, they are reported as a gap, with `jump` as the reason. If `jump` is nil, they are skipped silently.
     func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {

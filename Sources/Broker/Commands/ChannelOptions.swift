@@ -1,14 +1,14 @@
 import Model
 
-/// Subscription options for protocols whose clients use channels without creating them first. The options do not apply
-/// to wildcard subscriptions.
+/// Subscription options for protocols such as Pusher, in which a client uses a channel without creating it first. The
+/// options do not apply to wildcard subscriptions.
 package struct ChannelOptions: Sendable {
     package var missingTopic = MissingTopic.refuse
     /// Rights that the session has on the topic for as long as the subscription exists. See ``Principal/grants``.
     ///
     /// The protocol must first verify that the client may have these rights, for example by checking a signature.
     package var grant: TopicRights = []
-    /// How a topic member is shown to other clients; nil to show the session's user.
+    /// The name and state that other clients see for this subscriber in presence; nil to show the session's user.
     package var identity: MemberIdentity?
     package var occupancy: OccupancyOptions = []
 
@@ -20,8 +20,8 @@ package struct ChannelOptions: Sendable {
         case refuse
         /// The topic is created if the session may create it.
         case create(TopicDefaults)
-        /// The subscription succeeds and creates nothing. It receives all messages once the topic exists, and it stays
-        /// active if the topic is deleted.
+        /// The subscription succeeds, but does not create the topic. Once the topic exists, the subscription receives
+        /// all of its messages. The subscription also stays active if the topic is deleted.
         case wait
     }
 
@@ -45,7 +45,7 @@ package struct TopicDefaults: Sendable {
     package init() {}
 }
 
-/// The name and the initial state of a topic member.
+/// The name and the initial state that other clients see for a subscriber who is present in a topic.
 package struct MemberIdentity: Equatable, Sendable {
     package let user: String
     /// One JSON value, or empty for none. At most ``ShardSettings/presenceStateBytes``.
@@ -57,8 +57,8 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// Options for a topic's cluster-wide count of subscriptions: whether this subscription is counted, and which updates
-/// it receives.
+/// The cluster counts the subscriptions to a topic. These options say whether a subscription is included in that count,
+/// and which updates the subscriber receives.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 

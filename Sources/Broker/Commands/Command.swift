@@ -24,22 +24,23 @@ package enum Command: Sendable {
     /// Reads a page of the retained messages that the session may read. To continue, pass the previous page's
     /// ``RetainedPage/next`` as `after`.
     indirect case retained(TopicFilter, after: TopicName?)
-    /// Runs a query. Answered by one or more ``Reply/rows(_:)``.
+    /// Cancels the session's queries that were started with this request id. The last result chunk of each cancelled
+    /// query reports the cancellation. This command itself is answered by ``Reply/queriesCancelled(_:)``.
     indirect case query(Query)
     /// Cancels the session's queries that were started with this request id. Each query ends with a chunk that reports
     /// the cancellation. Answered by ``Reply/queriesCancelled(_:)``.
     case cancelQuery([UInt8])
-    /// Replaces the session's principal with that of a new token.
+    /// Replaces the session's principal with the principal from a new token.
     case authenticate(token: String)
-    /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
-    /// request. Answered by ``Reply/authenticated(_:)``.
+    /// Replaces the session's principal without a token check, because the protocol has already verified the new
+    /// principal. Takes effect before the next request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
     /// Sets the topics that the session watches, replacing the previous list. The session learns when each topic
     /// becomes occupied or empty. A topic is occupied if it has a subscription with the option
     /// ``OccupancyOptions/counted``.
     ///
-    /// The session first gets the current count of each topic as ``Notice/presenceCount(_:_:)``, and then
-    /// ``Reply/pong``. After that, it gets a notice whenever a count changes from 0 or to 0.
+    /// The session first gets the number of such subscriptions for each topic as ``Notice/presenceCount(_:_:)``, and
+    /// then ``Reply/pong``. After that, it gets a notice whenever a count changes from 0 or to 0.
     ///
     /// No permission is checked, so the protocol must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
@@ -69,10 +70,10 @@ package enum Command: Sendable {
     /// ``Reply/traced(_:isLast:)``.
     indirect case trace(Trace)
     case ping
-    /// Closes the connection with a WebSocket close code, because the client has finished or violated its protocol.
+    /// Closes the connection with a WebSocket close code, because the client is done or has violated the protocol.
     case close(code: UInt16, reason: String)
-    /// A request that the protocol has found to be invalid. It is queued with the other requests and then refused, so
-    /// that the replies stay in order.
+    /// Takes the place of a request that the protocol found to be invalid. This command waits in the queue like any
+    /// other, and is refused when its turn comes. This keeps the replies in the order of the requests.
     case refuse(Refusal)
 
     /// A subscription to one or more topics. Each filter gets its own reply.
@@ -84,8 +85,8 @@ package enum Command: Sendable {
         package var presence: PresenceOptions
         /// Whether the connection answers the topic's requests. Only allowed with an exact topic name.
         package var responds: Bool
-        /// Whether the subscriber gets a table's current rows before its changes; nil counts as false. Ignored if
-        /// `since` is set.
+        /// Whether the subscriber first gets the table's current rows, and then the changes. A nil value counts as
+        /// false. Ignored if `since` is set.
         package var snapshot: Bool?
         /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
         /// conditions.
@@ -138,26 +139,28 @@ package enum Command: Sendable {
     /// Where a subscription starts: at the same point in all its topics, or at a cursor for each topic.
     package enum Since: Sendable {
         case start(ReadStart)
-        /// Topics without a cursor start at their oldest message.
+        /// Each topic starts at its cursor. A topic without a cursor starts at its oldest message.
         case cursors([TopicName: Cursor])
-        /// Topics without a cursor start at the first message at or after `othersAfter`.
+        /// Each topic starts at its cursor. A topic without a cursor starts at its first message whose time is
+        /// `othersAfter` or later.
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
-    /// One entry of a subscription's `filters`.
+    /// A condition that a message must meet to be delivered. Clients list conditions in the field `filters` of a
+    /// subscription.
     package enum Condition: Sendable, Equatable {
         /// The event has this name.
         case event(String)
         /// The event has one of these names.
         case anyEvent([String])
-        /// A top-level key of the message has this JSON value, compared as raw text.
+        /// The message has a top-level field with this name and this JSON value. The values are compared as raw text.
         case field(String, equals: [UInt8])
         case headers(HeaderCondition)
     }
 
     package struct Publish: Sendable {
         package var topic: TopicName
-        /// The content, byte for byte. The protocol must have checked that it matches ``contentType``.
+        /// The message's content as raw bytes. The protocol must have checked that the bytes match ``contentType``.
         package var payload: [UInt8]
         package var contentType = ContentType.json
         /// The message's headers, at most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of
@@ -178,9 +181,11 @@ package enum Command: Sendable {
         package var createsTopic: TopicDefaults?
         /// Who can read the table row that this message writes.
         package var readers = RowDraft.Readers.kept
-        /// Whether the change comes from a database that a client mirrors. The message's source is then `database`.
+        /// Whether the client copied this table row from an external database. If so, the message's source is
+        /// `database`.
         package var isFromDatabase = false
-        /// The publisher's name in the message; nil for the session's user. Clients cannot set it; only the node can.
+        /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
+        /// name. Clients cannot.
         package var publisher: String?
 
         package init(
@@ -244,7 +249,8 @@ package enum Command: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// The identity to use for permission checks if the traced user is not connected; nil if it is unknown.
+        /// The principal of the traced user. If that user is not connected, the trace uses this principal to check
+        /// whether the user may read the topic. It is nil if the principal is unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {
@@ -261,7 +267,8 @@ package enum Command: Sendable {
         package var retention: Retention
         /// The topic's permission mask; nil for the configured default.
         package var permission: PermissionMask?
-        /// The topic's owner; nil for the configured owner, or else the creator. Only an admin may name another user.
+        /// The topic's owner. If nil, the owner from the configuration applies; if none is configured, the creator
+        /// becomes the owner. Only an admin may name another user.
         package var owner: String?
 
         package init(
@@ -299,7 +306,8 @@ package enum Command: Sendable {
         package var before: Stamp?
         /// The maximum number of messages to return, from 1 to 1,000; default 100.
         package var limit: Int
-        /// Whether to return only rows, without deletions. The topic must then be a table.
+        /// Whether to return only messages that write a row, and leave out row deletions. If true, the topic must be a
+        /// table.
         package var rowsOnly = false
 
         package init(topic: TopicName, since: ReadStart? = nil, until: WallTime? = nil, limit: Int = 100) {
@@ -311,7 +319,7 @@ package enum Command: Sendable {
     }
 }
 
-/// The guarantee that a message must have before the publisher receives a reply.
+/// How safely a message must be stored before the node replies to the publisher.
 package enum Acknowledgement: String, Sendable {
     /// The publisher gets a reply only if the message is refused.
     case none

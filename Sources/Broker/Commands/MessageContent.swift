@@ -2,11 +2,11 @@ import JSON
 import Model
 
 extension ContentType {
-    /// Chooses the type for a payload from a protocol that does not state one: JSON if the bytes are one JSON value,
-    /// text if they are UTF-8, and bytes otherwise.
+    /// Detects the content type of a payload, for protocols that do not state one. The type is JSON if the payload is
+    /// one JSON value, text if it is any other valid UTF-8, and bytes otherwise.
     ///
-    /// UTF-8 with more than ``controlCharacterLimit`` control characters counts as bytes. As a JSON string, it would be
-    /// up to six times as large.
+    /// A UTF-8 payload with more than ``controlCharacterLimit`` control characters counts as bytes. Escaping those
+    /// characters in a JSON string could make the payload up to six times as large.
     package init(detecting payload: [UInt8]) {
         if (try? JSONView(parsing: payload)) != nil {
             self = .json
@@ -17,8 +17,8 @@ extension ContentType {
         }
     }
 
-    /// The maximum number of control characters in a payload that is detected as text. Tabs and line breaks do not
-    /// count.
+    /// A payload with more control characters than this is detected as bytes instead of text. Tabs and line breaks do
+    /// not count.
     package static let controlCharacterLimit = 10_000
 
     /// Whether JSON writes this byte as `\u00XX`.
@@ -87,7 +87,8 @@ extension JSONWriter {
 }
 
 extension Command.Publish {
-    /// Applies the fields `encoding` and `headers` of a JSON request. `message` is the value that `encoding` describes.
+    /// Applies the fields `encoding` and `headers` of a JSON request to this publish. If `encoding` is given, the
+    /// payload is decoded from `message`, which must then be a JSON string.
     package mutating func setContent(_ message: JSONView, encoding: JSONView?, headers: JSONView?) throws(Refusal) {
         if let headers, !headers.isNull { self.headers = try Self.headers(in: headers) }
         guard let encoding, !encoding.isNull else { return }
@@ -122,6 +123,6 @@ extension Command.Publish {
         }
     }
 
-    /// The size limit of the JSON object `headers` in bytes. It bounds the work of splitting the object.
+    /// The maximum size of a request's `headers` object, in bytes of JSON. It limits the work of parsing the headers.
     private static let headersJSONLimit = 65_536
 }

@@ -35,7 +35,7 @@ package struct NodeFigures: Equatable, Sendable {
 
 /// The cluster as one node sees it.
 package struct ClusterSummary: Equatable, Sendable {
-    /// The node that answers.
+    /// The node that produced this summary.
     package let node: String
     package let cluster: String
     /// A hash of all data on the node. Nodes with the same data have the same digest.
@@ -79,7 +79,7 @@ package struct ClusterSummary: Equatable, Sendable {
     }
 }
 
-/// The status of a node and its cluster, taken at the same moment.
+/// A node's metrics and its view of the cluster, both taken at the same moment.
 package struct StatusReport: Equatable, Sendable {
     package let figures: NodeFigures
     package let cluster: ClusterSummary

@@ -15,13 +15,14 @@ package enum Refusal: Error, Equatable, Sendable {
     case rowUnknown(TopicName, String)
     /// The client asked for rows of a topic that is not a table.
     case notATable(TopicName)
-    /// The feature is not implemented, or not available for this kind of topic. The text says which case applies.
+    /// The feature is not implemented, or is not available for this kind of topic. The text says which of the two is
+    /// the case.
     case notSupported(String)
-    /// The cursor contains old partitions that this node has forgotten. The node therefore cannot tell which messages
-    /// the client missed.
+    /// The client's cursor refers to old partitions that this node no longer knows. The node therefore cannot tell
+    /// which messages the client missed.
     case cursorTooOld(TopicName, [Partition])
-    /// The message did not reach the requested acknowledgement level in time. It may or may not be stored. A retry with
-    /// the same messageId is safe.
+    /// The message did not reach the requested acknowledgement level in time. The message may still have been stored.
+    /// It is safe to publish it again with the same `messageId`.
     case notReplicated(String)
     case rateLimited
     case connectionLimit
@@ -29,7 +30,8 @@ package enum Refusal: Error, Equatable, Sendable {
     case addressLimit
     /// Too many clients are connecting at the same time.
     case connectRateLimit
-    /// The request needs a token because of its `Origin` or `Host` header. The text gives the cause and the fix.
+    /// The request has no token, and its `Origin` or `Host` header is not allowed without one. The text gives the cause
+    /// and the fix.
     case originForbidden(String)
     case subscriptionLimit(Int)
     /// The SQL query is invalid or not allowed. The text gives the reason.
@@ -43,26 +45,28 @@ package enum Refusal: Error, Equatable, Sendable {
     /// The user has reached the limit of concurrent queries. For anonymous clients, the limit applies to the IP
     /// address.
     case queryShare(Int)
-    /// The connection's queued queries exceed the limit on their number or total size.
+    /// The connection has too many queries in its queue, or their total size is too large.
     case queryQueueLimit(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// The user cannot create another queue group with acknowledgements. The first value is the topic whose limit was
-    /// reached, or nil for the limit of the whole cluster. `all` is the number of existing groups, and `own` is how
-    /// many of them the user created.
+    /// The user cannot create another queue group with acknowledgements, because a topic or the cluster has reached its
+    /// limit. The first value is that topic, or nil for the cluster. `all` is the number of groups that exist there,
+    /// and `own` is how many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
-    /// The user is in too many consumer groups: in total, or in groups that can match the same topic.
+    /// The user is in too many consumer groups. If `isPerTopic` is true, too many of the user's groups can match the
+    /// same topic. Otherwise, the total is too high.
     case consumerGroupLimit(Int, isPerTopic: Bool)
-    /// The request got no answer, or only part of one.
+    /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)
     /// The node is shutting down and accepts no new work.
     case draining
-    /// The node cannot write records, either temporarily or until an operator intervenes. The text gives the reason.
+    /// The node cannot write records. The problem may pass by itself, or may need an operator. The text gives the
+    /// reason.
     case unavailable(String)
     /// The cluster has no member with this name. The text lists the members.
     case memberUnknown(String)
-    /// The cluster member cannot be removed, or cannot leave, at the moment. The text gives the reason and suggests a
-    /// fix.
+    /// At the moment, the member cannot leave the cluster or be removed from it. The text gives the reason and suggests
+    /// a fix.
     case memberNeeded(String)
     /// The node is already making a backup. The text identifies the backup and says what to do.
     case backupUnderWay(String)
@@ -73,7 +77,7 @@ package enum Refusal: Error, Equatable, Sendable {
     /// An error that the client did not cause. The text says what failed and contains nothing private.
     case `internal`(String)
 
-    /// The error code that clients see. The protocol page lists all codes.
+    /// The error code that clients see. The error catalogue in the documentation lists the codes.
     package var code: String {
         switch self {
         case .authenticationRequired: "AUTH_REQUIRED"
@@ -105,7 +109,7 @@ package enum Refusal: Error, Equatable, Sendable {
         }
     }
 
-    /// One sentence for the user.
+    /// A one-sentence error message for the user.
     package var sentence: String {
         switch self {
         case .authenticationRequired: "authentication is required: send a token"

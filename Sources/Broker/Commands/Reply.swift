@@ -2,8 +2,8 @@ import Model
 
 /// The answer to one request. Large and rare cases are `indirect`, so that the frequent replies stay small.
 package enum Reply: Sendable {
-    /// One filter of a subscription is active. `cursors` has one entry for an exact name, or one for each topic that
-    /// matches a wildcard.
+    /// Confirms that one filter of a subscription is now active. If the filter is an exact topic name, `cursors` has
+    /// one entry. If it is a wildcard, `cursors` has one entry for each matching topic.
     case subscribed(TopicFilter, cursors: [(topic: TopicName, cursor: Cursor)], recovered: Bool, missed: UInt64)
     case unsubscribed(TopicFilter)
     case published(TopicName, Receipt, Acknowledgement)
@@ -16,7 +16,7 @@ package enum Reply: Sendable {
     case permission(TopicDefinition)
     indirect case history(TopicName, TopicPage)
     indirect case numbered(NumberedPage)
-    /// The instruction has been sent. It may not have arrived yet.
+    /// The ``UserInstruction`` was sent, but may not have reached the user's connections yet.
     case instructed
     case census([NodeCensus])
     /// The newest version of a row.
@@ -37,9 +37,10 @@ package enum Reply: Sendable {
     indirect case authenticated(Principal)
     indirect case cluster(ClusterSummary)
     indirect case figures(StatusReport)
-    /// Confirms that the metrics will be sent as notices.
+    /// Confirms that the node will send its metrics as notices from now on.
     case followingFigures
-    /// Events of a trace. An empty list is sent periodically, so that the node notices when the client is gone.
+    /// A batch of trace events. The node also sends an empty batch periodically, in order to detect that the client is
+    /// gone.
     case traced([TraceEvent], isLast: Bool)
     case pong
     case refused(Refusal)
@@ -108,7 +109,7 @@ package struct RequestNotice: Equatable, Sendable {
 package struct TopicDescription: Sendable {
     package let definition: TopicDefinition
     package let statistics: TopicStatistics
-    /// The number of subscribers on all nodes that this node can reach.
+    /// The number of subscribers, summed over all nodes that this node can reach.
     package let subscribers: UInt64
     package let heads: Cursor
 
@@ -133,13 +134,14 @@ package enum Notice: Sendable {
     case subscriptionEnded(TopicName, Refusal)
     /// A connection joined a topic's presence list, left it, or changed its state.
     indirect case presence(PresenceEvent)
-    /// The number of topic members. Large topics send this instead of individual presence events.
+    /// The number of members that are present in a topic. For a topic with many members, the node sends this number
+    /// instead of individual presence events.
     case presenceCount(TopicName, Int)
-    /// Another user started typing. The event `left` means that the user stopped.
+    /// Another user started or stopped typing. An event of the kind `left` means that the user stopped.
     indirect case typing(PresenceEvent)
-    /// A request on the topic that this connection should answer.
+    /// This connection is a responder of the topic, and should answer this request.
     indirect case request(RequestNotice)
-    /// A message for this connection as a member of a queue group.
+    /// A message that a queue group has assigned to this connection.
     indirect case work(DeliveryNotice)
     /// A delivery or another event from the session's durable consumer.
     indirect case consumer(ConsumerNotice)
@@ -153,6 +155,6 @@ package enum Notice: Sendable {
     case instruction([UInt8])
     /// The token expires in 30 s.
     case tokenExpiring(WallTime)
-    /// The node is shutting down. It closes the connection with 1012 next.
+    /// The node is shutting down. After this notice, it closes the connection with the WebSocket close code 1012.
     case draining(retryAfter: Duration, nodes: [String])
 }

@@ -1,6 +1,6 @@
 import Model
 
-/// A command, and what its protocol needs to answer it.
+/// A command, together with the data that the protocol needs in order to send the reply.
 package struct Request: Sendable {
     package let reference: RequestReference
     package let command: Command
@@ -11,7 +11,8 @@ package struct Request: Sendable {
     }
 }
 
-/// Data that a protocol passes with a command and gets back with the reply, so that it can match the two.
+/// Lets a protocol match a reply to its command. The protocol passes this data with the command, and gets it back with
+/// the reply.
 package struct RequestReference: Sendable {
     /// The request id that the client chose, as raw text; nil if it gave none.
     package let id: [UInt8]?

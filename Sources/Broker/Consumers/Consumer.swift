@@ -9,17 +9,18 @@ final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has recorded which connection now holds the consumer. The consumer is waiting for
-        /// that record to be replicated. Meanwhile, it looks for the topics in which it has unread messages.
+        /// The consumer directory has written a record that names the connection that now holds the consumer. While
+        /// that record is being replicated, the consumer looks for topics with unread messages.
         case resuming(OpenedConsumer)
         case open
     }
 
     let address: ConsumerAddress
-    /// The key can change only in the state `claiming`, if the directory redirects the client to another consumer.
+    /// Identifies the consumer. The key changes only if the directory redirects the client to another consumer, which
+    /// can happen only in the stage `claiming`.
     var key: ConsumerKey
-    /// The connection that holds the consumer, and its `open` request. It is nil for the dispatcher of a consumer
-    /// group, which has no connection.
+    /// The connection that holds the consumer, and the `open` request that this connection sent. The value is nil if
+    /// the consumer is a group's dispatcher, because a dispatcher has no connection.
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
@@ -27,7 +28,7 @@ final class Consumer {
     var reader: ConsumerReader
     var window: DeliveryWindow
     var saves: ConsumerSaves
-    /// The queued steps of `open`, `subscribe` and `unsubscribe` commands that have not finished, in order.
+    /// The remaining work of the commands `open`, `subscribe` and `unsubscribe`, as a queue of steps.
     var steps = Deque<ConsumerStep>()
     /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
     var state: [UInt8] = []
@@ -65,7 +66,7 @@ final class Consumer {
         return (snapshot, progress.deliveries.last?.id.serial ?? 0)
     }
 
-    /// The subscriptions that want a message. Subscriptions that belong to a group are left out.
+    /// The subscriptions that should receive a message, excluding subscriptions to a group.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
         if let session = message.excludedSession, sessions.contains(session) { return [] }
         let matches = subscriptions.matching(message.topic)
@@ -83,8 +84,8 @@ final class Consumer {
         return min(wanted, offered)
     }
 
-    /// Whether this is a group's dispatcher, and the work limit for the current input (``Turn/groupBudget``) is used
-    /// up.
+    /// Whether the consumer must pause its work. Only a group's dispatcher pauses, when the work budget for the current
+    /// input (``Turn/groupBudget``) is used up.
     func mustPause(_ turn: Turn) -> Bool { turn.groupBudget <= 0 && key.isGroup }
 
     /// Counts work towards ``Turn/groupBudget`` if this is a group's dispatcher.
@@ -92,8 +93,8 @@ final class Consumer {
         if key.isGroup { turn.groupBudget -= steps }
     }
 
-    /// Makes a group's dispatcher retry a topic that it has postponed because no member could take the topic's
-    /// messages. If `topic` is nil, the dispatcher retries all postponed topics.
+    /// Makes a group's dispatcher retry a postponed topic, or all postponed topics if `topic` is nil. A dispatcher
+    /// postpones a topic when no member can take the topic's messages.
     func resumePostponed(_ topic: TopicName? = nil) {
         window.requeueSetAside(of: topic)
         if let topic { reader.unpark(topic) } else { reader.unparkAll() }
@@ -110,9 +111,9 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     /// Sending or reading was paused, and can continue.
     case retry
     case ackTimeout
-    /// A group that was full may have room now.
+    /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// A group retries some of its postponed topics. The group cannot notice when these topics can continue, because it
-    /// does not track all members that may consume them.
+    /// A group retries some of the topics that it postponed because no member had room. These topics need a timer: the
+    /// group tracks only some of the members that may consume them, so it can miss that another member has room.
     case poll
 }

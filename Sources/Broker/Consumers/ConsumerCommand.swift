@@ -9,8 +9,8 @@ package enum ConsumerCommand: Sendable {
     /// Creates or resumes a consumer. If another connection on any node holds the consumer, the consumer is first taken
     /// away from that connection.
     case open(ConsumerOptions)
-    /// Adds subscriptions. Each replaces the subscription with the same ``ConsumerSubscription/id``. The topics need
-    /// not exist.
+    /// Adds subscriptions. If a subscription with the same ``ConsumerSubscription/id`` exists, it is replaced. The
+    /// topics do not have to exist.
     case subscribe([ConsumerSubscription])
     case unsubscribe([ConsumerSubscription.ID])
     /// Completes the delivery with this number. The number can then be reused.
@@ -25,15 +25,15 @@ package enum ConsumerCommand: Sendable {
     /// state is replicated.
     case setState([UInt8])
     /// Detaches the consumer from the session. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the
-    /// connection ends without this command, the consumer keeps its expiry and its will message.
+    /// connection ends without sending `close`, the expiry stays unchanged and the will message stays in effect.
     case close(expiry: Duration?, keepsWill: Bool)
 }
 
 /// How a session opens a consumer.
 package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
-    /// consumer. If a client's token lacks the rights that the user's existing consumer needs, the client gets a
-    /// separate consumer under the same name.
+    /// consumer. If the consumer already exists but the client's token lacks the rights to open it, the client gets a
+    /// separate consumer with the same name.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool
@@ -81,8 +81,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// The node replicates the delivery's number before it sends the message. If any node sends the message again, it
-    /// uses the same number, so the client can recognize the duplicate.
+    /// The node assigns a number to the delivery and replicates that number before it sends the message. Every node
+    /// uses the same number when it resends the message, so the client can recognize the duplicate.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -133,8 +133,8 @@ package enum ConsumerReply: Sendable {
 /// original order.
 package struct OpenedConsumer: Sendable {
     package let isResumed: Bool
-    /// Tells this consumer apart from earlier consumers with the same name. It does not change when the consumer is
-    /// resumed.
+    /// Distinguishes this consumer from earlier consumers with the same name. The generation stays the same when the
+    /// consumer is resumed.
     package let generation: UInt64
     package let subscriptions: [ConsumerSubscription]
     /// The value of the last ``ConsumerCommand/setState(_:)``.
@@ -151,10 +151,11 @@ package struct OpenedConsumer: Sendable {
 /// What a consumer tells its session.
 package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
-    /// The node will never send the message of this exactly-once delivery again (MQTT's PUBREL). The notice is repeated
-    /// each time the consumer is resumed, until the client acknowledges the delivery.
+    /// Tells the client that this exactly-once message will never be sent again (MQTT's PUBREL). Until the client
+    /// acknowledges the delivery, the notice is repeated each time the consumer is resumed.
     case released(UInt16)
-    /// An enqueued message was dropped before it was sent, for example because the session may no longer read it.
+    /// A message from ``ConsumerCommand/enqueue(_:_:tag:)`` was dropped instead of sent, for example because the
+    /// session has lost the permission to read it.
     case withdrawn
     /// Another connection has opened the consumer. This session no longer holds it.
     case takenOver

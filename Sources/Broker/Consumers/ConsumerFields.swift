@@ -1,6 +1,6 @@
 import Model
 
-// Writes the field types shared by consumer records, peer messages and announcements.
+// Helpers that encode the field types that consumer records, peer messages and announcements have in common.
 
 extension ByteWriter {
     mutating func flag(_ value: Bool) { u8(value ? 1 : 0) }

@@ -1,5 +1,5 @@
-/// The fixed limits and delays of durable consumers. The size limits ensure that a consumer's record fits into one
-/// frame between nodes.
+/// The fixed limits and delays of durable consumers. The size limits ensure that a consumer's record can be sent to
+/// another node in a single frame.
 enum ConsumerLimits {
     // A request that exceeds one of these limits is refused.
     static let nameBytes = 1_024
@@ -12,14 +12,14 @@ enum ConsumerLimits {
     /// The maximum number of topics that a stored consumer can subscribe to. Empty topics do not count towards this
     /// limit.
     static let topics = 20_000
-    /// A filter with more levels than this is called *deep*. Only deep filters need a limit on their shapes (the
-    /// arrangements of their wildcards), because shorter filters have fewer than 200 possible shapes.
+    /// A filter with more levels than this is called *deep*. The *shape* of a filter is the arrangement of its
+    /// wildcards. Shorter filters have fewer than 200 possible shapes, so only the shapes of deep filters need a limit.
     static let shallowLevels = 6
-    /// The maximum number of shapes (arrangements of wildcards) among the deep filters of one user's consumers on one
-    /// event loop.
+    /// How many different shapes the deep filters of one user's consumers can have on one event loop. See
+    /// ``shallowLevels`` for *deep* and *shape*.
     static let deepShapesPerUser = 64
     static let groupsPerConsumer = 100
-    /// The maximum number of groups in which a user who is not an admin can have connected members.
+    /// The maximum number of groups in which one user can have connected members. Admins are exempt.
     static let groupsPerUser = 200
     /// The maximum number of one user's groups that can match the same topic.
     static let overlappingGroupsPerUser = 20
@@ -29,34 +29,36 @@ enum ConsumerLimits {
     static let announcementBytes = 16 << 10
     /// The maximum number of ``ConsumerStep``s that a consumer can queue for its subscribe and unsubscribe requests.
     static let steps = 50_000
-    /// The maximum number and total size of a consumer's pending deliveries. At either limit, the consumer rejects
-    /// `enqueue` commands and messages that a group assigns to it.
+    /// The maximum number and total size of a consumer's pending deliveries. Once either limit is reached, the consumer
+    /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// The maximum number of subscriptions that are checked when a client resumes a consumer with fewer rights than the
-    /// previous client had. If the consumer has more subscriptions, that client cannot resume it.
+    /// If a client has fewer rights than a consumer's previous client, the node checks the consumer's subscriptions
+    /// against the new client's rights. This is the maximum number of subscriptions to check. If the consumer has more,
+    /// the new client cannot resume it.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
-    /// How many messages a group reads from the log at once, after it has freed them to save memory. The number is
-    /// small, because the group may have to free most of them again.
+    /// A group can free its messages to save memory, and reload them from the log later. This is how many messages it
+    /// reloads at once. The number is small, because the group may have to free most of them again.
     static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// The initial value of ``Turn/groupBudget``. The groups do the rest of their work after a pause.
+    /// The initial value of ``Turn/groupBudget``: how many steps the groups may take for one input. When the budget is
+    /// used up, the groups pause and continue later.
     static let groupStepsPerTurn = 4_096
-    /// Once a consumer's record has reached this size, the remaining cursors are left out of it. When the consumer is
-    /// resumed, it reads each topic without a cursor from the oldest message.
+    /// Limits the size of a consumer's record. Cursors are written last, and writing stops when the record reaches this
+    /// size. If a topic's cursor was left out, the resumed consumer reads that topic from its oldest message.
     static let progressBytes = 1 << 20
     /// How many of its most recent sessions a consumer remembers. ``ConsumerSubscription/skipsOwn`` skips the messages
     /// that these sessions published.
     static let sessions = 4
 
-    /// How long a consumer that has moved to this node waits for replication to catch up. Its previous node may have
-    /// had messages that this node has not received yet. After this time, those messages are reported as lost.
+    /// A consumer that moves to this node may need messages that have not been replicated here yet. This is how long it
+    /// waits for them. After this time, the missing messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
     /// How often a resumed consumer checks for the missing messages during ``replicationWait``.
     static let replicationPoll: Duration = .milliseconds(50)
@@ -65,7 +67,7 @@ enum ConsumerLimits {
     static let admissionWait: Duration = .seconds(10)
     /// How often a resumed consumer tries to join a group that is full.
     static let rejoinDelay: Duration = .seconds(10)
-    /// How long a group waits for an acknowledgement before it gives the message to another member. Applies only to
-    /// members without a timeout of their own.
+    /// How long a group waits for an acknowledgement before it gives the message to another member. A member's own
+    /// timeout, if it has one, takes precedence.
     static let groupAckTimeout: Duration = .seconds(60)
 }

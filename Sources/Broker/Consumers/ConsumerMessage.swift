@@ -10,14 +10,16 @@ package struct ConsumerAddress: Hashable, Sendable {
     let id: ConsumerID
 }
 
-/// A message between a consumer and the directory of its own node. It is never encoded.
+/// A message between a consumer and the ``ConsumerDirectory`` on the same node. These messages never leave the node, so
+/// they have no encoding.
 package enum DirectoryMessage: Sendable {
     case open(ConsumerKey, OpenRequest)
     /// Stores the consumer's progress. Answered by `saved`. A consumer has one save in flight at a time.
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
-    /// Detaches the consumer from its connection, or cancels `open`. A nil value leaves the stored value unchanged.
+    /// Detaches the consumer from its connection, or cancels a pending `open`. If the snapshot or `expiry` is nil, the
+    /// stored snapshot or expiry stays unchanged.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
-    /// Reports that the connection that holds the consumer has logged in again, and now has different rights.
+    /// Reports that the consumer's client has logged in again and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
     /// Answers `open` if the client must use a separate consumer instead of the one that it asked for (see
@@ -26,7 +28,7 @@ package enum DirectoryMessage: Sendable {
     /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
     /// record is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
-    /// Reports that a write is replicated, or why `open` or `save` failed.
+    /// Tells a consumer that its record is replicated. If the refusal is not nil, `open` or `save` has failed instead.
     case saved(ConsumerID, Refusal?)
     /// Tells a consumer not to save again before this time. Sent before `saved`.
     case throttled(ConsumerID, until: MonotonicTime)
@@ -65,10 +67,11 @@ package enum ConsumerMessage: Sendable {
         let origin: Origin
         let number: UInt64
         /// When the asking node began to open the consumer; nil if it only wants to read the record. If two nodes try
-        /// to open a consumer concurrently, the later attempt wins, unless one client has more rights than the other.
+        /// to open a consumer concurrently, the node whose client has more rights wins. If neither client has more
+        /// rights, the later attempt wins.
         let opensAt: WallTime?
-        /// The rights of the client that opens the consumer; nil if there is no client, or if a node runs an earlier
-        /// build.
+        /// The rights of the client that opens the consumer; nil if there is no client, or if some node runs an older
+        /// version of Roost that cannot decode the rights.
         var rights: ConsumerRights?
     }
 

@@ -13,8 +13,8 @@ struct ConsumerProgress {
     /// How far the consumer has read. A topic without a cursor starts at its oldest message.
     var cursors: [TopicName: Cursor] = [:]
 
-    /// Leaves out the deliveries that do not fit into a record. The cursors move back, so that a resumed consumer reads
-    /// these messages again.
+    /// Removes the newest deliveries if there are too many for one record. Also moves the cursors back, so that a
+    /// resumed consumer reads the removed messages again.
     mutating func limitDeliveries() {
         while deliveries.count > DeliveryWindow.storedLimit, let delivery = deliveries.popLast() {
             cursors[delivery.topic]?.rewind(delivery.partition, before: delivery.offset)

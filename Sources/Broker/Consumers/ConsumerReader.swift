@@ -16,9 +16,9 @@ struct ConsumerReader {
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// The reader may be registered with the topic's catch-up buffer. This value is the topic's generation at the
-        /// time of registration; nil if the reader is not registered. The generation is needed because the backlog of a
-        /// removed subscription can still exist after its topic was deleted.
+        /// The generation that the topic had when the reader registered with the topic's catch-up buffer; nil if the
+        /// reader is not registered. A simple flag is not enough, because the backlog of a removed subscription can
+        /// outlive its topic.
         var bufferedGeneration: UInt32?
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
@@ -34,7 +34,8 @@ struct ConsumerReader {
     /// Topics whose backlog is set aside, because no member of the group can take their messages now.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
-    /// Until when a resumed consumer waits for missing messages to be replicated from its previous node to this node.
+    /// A resumed consumer may need messages that have not been replicated from its previous node yet. It waits for them
+    /// until this time.
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
@@ -67,7 +68,8 @@ struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Stops following a topic's live stream. The backlog starts with `item`, the topic's latest message.
+    /// Switches a topic from the live stream to reading from the log. `item` is the topic's latest message, and becomes
+    /// the first message of the backlog.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)
@@ -86,8 +88,8 @@ struct ConsumerReader {
         if turns.remove(topic) { parked.append(topic) }
     }
 
-    /// Moves the cursor back to before a message that was removed from the delivery window without being delivered. The
-    /// topic is not read again until ``unpark(_:)`` or ``unparkAll()`` is called.
+    /// Call this when a message was removed from the delivery window without being delivered. Moves the cursor back, so
+    /// that the message is read again. Reading the topic pauses until ``unpark(_:)`` or ``unparkAll()`` is called.
     mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         cursors[topic]?.rewind(delivery.partition, before: delivery.offset)

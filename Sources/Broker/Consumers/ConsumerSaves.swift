@@ -1,15 +1,16 @@
 import Model
 
-/// Decides when a consumer stores its progress. One save is in flight at a time, and the next save covers everything
-/// that has happened in the meantime.
+/// Decides when a consumer stores its progress. Only one save is in flight at a time. Changes that happen during a save
+/// go into the next save.
 struct ConsumerSaves {
-    /// What happens when a save is replicated.
+    /// An action to run once a save has been replicated.
     enum Action {
         case reply(ConsumerReply, RequestReference)
         /// Allows the exactly-once deliveries up to this serial number to be sent.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
-        /// Tells the members of a group that it has started. The save contains the position from which the group reads.
+        /// Tells a group's members that the group has started. This action waits for the save because the save contains
+        /// the group's starting position.
         case admitMembers
     }
 
@@ -17,8 +18,8 @@ struct ConsumerSaves {
     /// for each full 64 KiB.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// Limits how often a large record is saved: two saves are at least 25 ms apart for each full 64 KiB of the record.
-    /// Without this limit, tiny requests could make every node store a large record again and again.
+    /// Limits how often a large record is saved: the minimum time between two saves is 25 ms per full 64 KiB of the
+    /// record. Without this limit, tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool
@@ -34,7 +35,7 @@ struct ConsumerSaves {
 
     var isInFlight: Bool { inFlight != nil }
 
-    /// The requests that have not been answered.
+    /// The requests whose replies are still waiting for a save.
     var requests: [RequestReference] {
         ((inFlight ?? []) + waiting).compactMap { if case .reply(_, let request) = $0 { request } else { nil } }
     }

@@ -6,14 +6,14 @@ struct ConsumerSubscriptions {
 
     private var all: [ID: ConsumerSubscription] = [:]
     private var wildcards = SessionWildcards()
-    /// Subscriptions whose starting point is not known yet. They are not stored.
+    /// Subscriptions whose starting position is not known yet. They are left out when the consumer is saved.
     private var starting: Set<ID> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
     /// The filters for which this consumer has asked other nodes to forward messages. This is needed for in-memory
     /// topics, whose messages go only to nodes that ask for them.
     private var interests: Set<TopicFilter> = []
-    /// The presence entry of each subscription to a group.
+    /// For each subscription to a group, the presence entry that announces this consumer as a member.
     private(set) var memberships: [ID: PresenceKey] = [:]
     private var bytes = 0
     private var exactlyOnceCount = 0
@@ -50,7 +50,7 @@ struct ConsumerSubscriptions {
         return found
     }
 
-    /// Prepares the result of ``matching(_:)`` from the sorted filters that are known to match a topic.
+    /// Fills the cache of ``matching(_:)`` for a topic. `filters` must be the filters that match the topic, sorted.
     mutating func noteMatches(_ filters: some Collection<TopicFilter>, of topic: TopicName) {
         guard lastMatch?.topic != topic else { return }
         var found = filters.compactMap { all[ID($0)] }
@@ -92,9 +92,9 @@ struct ConsumerSubscriptions {
 
     /// Removes a subscription.
     ///
-    /// - Returns: nil if the subscription did not exist. Otherwise, what the caller must still clean up. If
-    ///   `holdsInterest` is true, the other nodes are still forwarding messages for the filter. `membership` is the
-    ///   subscription's presence entry in its group.
+    /// - Returns: what the caller must still clean up, or nil if the subscription did not exist. If `holdsInterest` is
+    ///   true, the other nodes are still forwarding messages for the filter. `membership` is the subscription's
+    ///   presence entry in its group.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)

@@ -8,7 +8,7 @@ package struct Consumers {
     /// The number of consumers that use each filter. Unlike `ofFilters`, this dictionary can be iterated without
     /// sorting.
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
-    /// The number of filters that the consumers read.
+    /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     private(set) var filterCount = 0
     private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
@@ -58,8 +58,8 @@ package struct Consumers {
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 
-    /// The number of subscriptions that match each topic. To bound the work, wildcard subscriptions are no longer
-    /// counted once `limit` topic names have been checked.
+    /// The number of subscriptions that match each topic. To bound the work, the method checks at most `limit` topic
+    /// names against wildcards. The counts can therefore miss some wildcard subscriptions.
     func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
         var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
         for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
@@ -77,7 +77,7 @@ package struct Consumers {
 
     /// The consumers that read a topic, without duplicates.
     ///
-    /// Each consumer learns which of its filters match, so that it does not have to search them again.
+    /// As a side effect, each consumer caches which of its filters match the topic. This saves a second search.
     func reading(_ topic: TopicName) -> [Consumer] {
         guard hasFilters else { return [] }
         let matches = ofFilters.matches(topic)

@@ -4,8 +4,9 @@ import Model
 /// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
-    /// The maximum number of deliveries that are stored in the consumer's record. The window can hold more than this
-    /// only because of `enqueue` commands, or if it belongs to a group with many users.
+    /// The maximum number of deliveries that are stored in the consumer's record. The window itself can exceed this
+    /// number in only two cases: `enqueue` commands have added messages, or the window belongs to a group with many
+    /// users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -14,12 +15,13 @@ struct DeliveryWindow {
     /// The numbers of the deliveries that are not in flight, in order.
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
-    /// The total size of the messages, including those that were unloaded.
+    /// The total size of the messages of all deliveries, including messages that were freed to save memory.
     private var bytes = 0
     /// The deliveries whose messages are in memory, and their total size. Used only by a group's dispatcher.
     private var loaded: Set<UInt16> = []
     private(set) var loadedBytes = 0
-    /// What the members of a group have in flight; nil unless this is the window of a group's dispatcher.
+    /// The number and size of the deliveries that each user has in flight; nil unless this is the window of a group's
+    /// dispatcher.
     private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
@@ -27,7 +29,7 @@ struct DeliveryWindow {
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
-    /// No delivery in flight times out before this time.
+    /// A lower bound for the time at which the next delivery in flight times out.
     private(set) var nextTimeout = MonotonicTime.distantFuture
 
     init(size: Int, of key: ConsumerKey) {
@@ -50,8 +52,8 @@ struct DeliveryWindow {
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // A group must be able to read new messages for the members that have room, no matter how many messages are in
-        // flight to other members or set aside.
+        // Busy members must not stop a group from reading new messages for its other members. So deliveries in flight
+        // do not count here, and the limit is high enough to leave room beyond the set-aside deliveries.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
@@ -84,13 +86,14 @@ struct DeliveryWindow {
 
     /// Marks ``next`` as in flight.
     ///
-    /// - Parameter user: the user towards whose share of the window the delivery counts.
+    /// - Parameter user: the user of the group member that gets the delivery. The delivery counts towards this user's
+    ///   share of the window.
     mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil) {
         let number = queue.removeFirst()
         deliveries[number]!.markSent(until: deadline, to: member, of: user)
         let size = deliveries[number]!.size
         if let user { shares?.add(bytes: size, to: user) }
-        // Free a message that a group has assigned. If it must be sent again, the group's dispatcher does that.
+        // If the message came from a group, free it now. This consumer never resends it; the group's dispatcher does.
         if deliveries[number]!.assignment != nil { deliveries[number]!.item = nil }
         nextTimeout = min(nextTimeout, deadline)
     }
@@ -147,10 +150,11 @@ struct DeliveryWindow {
 
     // MARK: Groups
 
-    /// Whether the members of one user may get another delivery.
+    /// Whether a user's share of the window has room for another delivery.
     func hasRoom(for user: String) -> Bool { shares?.hasRoom(for: user) ?? true }
 
-    /// Frees all messages. Their deliveries remain, and each message must be loaded before it is sent again.
+    /// Frees the memory of all messages. The deliveries stay in the window, but each message must be reloaded from the
+    /// log before it can be sent.
     mutating func unloadMessages() {
         for number in loaded { deliveries[number]!.item = nil }
         (loaded, loadedBytes) = ([], 0)
@@ -158,19 +162,19 @@ struct DeliveryWindow {
 
     func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
 
-    /// Takes ``next`` out of the queue, until ``requeueSetAside(of:)`` is called for its topic.
+    /// Sets ``next`` aside: the delivery stays out of the queue until ``requeueSetAside(of:)`` is called for its topic.
     mutating func setNextAside() { aside.append(deliveries[queue.removeFirst()]!) }
 
-    /// Queues the deliveries of a topic that were set aside; those of all topics if `topic` is nil.
+    /// Puts a topic's set-aside deliveries back into the queue. If `topic` is nil, does this for all topics.
     mutating func requeueSetAside(of topic: TopicName? = nil) {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// If the deliveries that are set aside exceed their limit, removes waiting deliveries of one topic. The caller
-    /// must read them again later.
+    /// If too many deliveries are set aside, picks one topic and removes its deliveries that are not in flight. Returns
+    /// the removed deliveries. The caller must read their messages from the log again later.
     ///
-    /// If possible, this removes only deliveries that were never assigned to a member. They are the newest of their
-    /// topic, so reading them again repeats no other message.
+    /// If possible, the method removes only deliveries that were never assigned to a member. Those are the topic's
+    /// newest messages, so the caller can read them again without repeating any other message.
     mutating func removeExcess() -> [PendingDelivery]? {
         guard aside.isOverfull else { return nil }
         let fresh = aside.largest { !deliveries[$0.number]!.wasAssigned }
@@ -190,8 +194,9 @@ struct DeliveryWindow {
 
     // MARK: Saving and resuming
 
-    /// The deliveries to store, in order. Deliveries that a group has assigned are left out, because the group stores
-    /// them. For a group's dispatcher, this can be more than ``storedLimit``.
+    /// The deliveries to store, in order. If this consumer is a group member, messages from the group are left out,
+    /// because the group stores them. If this consumer is a group's dispatcher, the result can have more than
+    /// ``storedLimit`` entries.
     var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
@@ -211,8 +216,8 @@ struct DeliveryWindow {
     }
 
     /// Returns the deliveries whose messages can be loaded together with the message of `first`, in one read of the
-    /// log. These deliveries are near the front of the queue and have no message yet. They have the same topic and
-    /// partition as `first`, and the same or a higher offset.
+    /// log. These deliveries are near the front of the queue, and their messages are not in memory. They have the same
+    /// topic and partition as `first`, and the same or a higher offset.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
         queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }
@@ -271,7 +276,7 @@ struct PendingDelivery {
     fileprivate(set) var member: String?
     /// The user of ``member``. Used only in the window of a group's dispatcher.
     fileprivate var user: String?
-    /// Whether the delivery may have been in flight, even if the member then declined it.
+    /// Whether the delivery may ever have been in flight. It stays true even if the group member declined the delivery.
     fileprivate var wasAssigned = false
     /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
     var assignment: ConsumerMessage.Assignment?

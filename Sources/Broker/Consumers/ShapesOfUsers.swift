@@ -1,7 +1,8 @@
 import Model
 
-/// Counts the shapes of the filters that each user's consumers have on one event loop. A filter's *shape* says which of
-/// its levels are wildcards. Only filters with more than ``ConsumerLimits/shallowLevels`` levels count.
+/// Counts how many different filter shapes each user's consumers use on one event loop. A filter's *shape* says which
+/// levels are wildcards: `a/+/c` and `x/+/z` have the same shape. Only filters with more than
+/// ``ConsumerLimits/shallowLevels`` levels count.
 ///
 /// Each message is matched against the filters of all consumers, and each shape adds a path to that search. A limit for
 /// each connection is not enough, because a user can open many connections.
@@ -30,8 +31,8 @@ struct ShapesOfUsers {
         if users[user]!.isEmpty { users[user] = nil }
     }
 
-    /// Returns nil for a filter that does not count towards the limit: it has no wildcard, has few levels, or belongs
-    /// to a group. Groups have their own limits.
+    /// Returns nil if the filter does not count towards the limit. Filters without wildcards and filters with few
+    /// levels do not count. Neither do the filters of groups, because groups have their own limits.
     private static func entry(_ filter: TopicFilter, _ key: ConsumerKey) -> (user: [UInt8], shape: String)? {
         guard filter.exact == nil, case .exclusive(let user, _) = key,
             filter.text.utf8.count(where: { $0 == UInt8(ascii: "/") }) >= ConsumerLimits.shallowLevels

@@ -19,8 +19,8 @@ extension Shard {
         let timeout = consumer.window.nextTimeout
         var budget = settings.topicsPerTurn
         var hasResumed: Bool
-        // Postponed topics go first. Otherwise, a busy topic could fill a group member's window whenever it has room,
-        // and the postponed topics would wait forever.
+        // Resume a group's postponed topics first. Otherwise, a busy topic could take every free slot in a member's
+        // window, and the postponed topics would wait forever.
         resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
@@ -120,7 +120,8 @@ extension Shard {
         for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
             consumer.count(&turn)
             if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
-            // Do not requeue a message from a group. The group has the same timeout, and redelivers the message itself.
+            // If a group assigned the message, do not requeue it here. The group's dispatcher uses the same timeout and
+            // redelivers the message.
             if delivery.assignment == nil {
                 consumer.window.requeue(delivery.id.number)
             } else {

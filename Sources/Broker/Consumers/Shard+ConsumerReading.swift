@@ -47,8 +47,8 @@ extension Shard {
         }
     }
 
-    /// Whether the consumer's session may read a topic. For a group's dispatcher: whether any member may consume the
-    /// topic.
+    /// Whether the consumer's session may read a topic. A group's dispatcher has no session: it may read the topic if
+    /// at least one member may consume it.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
         if let sessionIndex = session(of: consumer) { return readRefusal(sessionIndex, topic) == nil }
         return consumers.groups[consumer.key]?.hasMember(where: mayShare(topic)) ?? false
@@ -79,8 +79,8 @@ extension Shard {
 
     // MARK: The log
 
-    /// Continues reading the next topic in which a consumer is behind. Returns whether the caller can move on to
-    /// another topic at once.
+    /// Picks the next topic in which a consumer is behind, and continues to read that topic's backlog. Returns whether
+    /// the caller can move on to another topic at once.
     func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
             consumer.window.room >= ConsumerLimits.readAhead / 2
@@ -98,9 +98,9 @@ extension Shard {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
-        // A publisher may have sent a message twice, and the consumer may have read the first copy on its previous
-        // node. This node can recognize the second copy as a duplicate only if it has the first copy. So wait until the
-        // first copy has been replicated to this node.
+        // A publisher may have published the same message twice, and the consumer may have read the original while it
+        // was on another node. This node can recognize the duplicate only if it also has the original. So wait until
+        // the messages that the consumer has already read have been replicated to this node.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
@@ -115,7 +115,8 @@ extension Shard {
         return true
     }
 
-    /// Starts to read the message of a restored or unloaded delivery. Returns false if the message no longer exists.
+    /// Starts to read a delivery's message from the log. A delivery lacks its message if it was restored from a saved
+    /// record, or if the message was unloaded to save memory. Returns false if the message no longer exists.
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)

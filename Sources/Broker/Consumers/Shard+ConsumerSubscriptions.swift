@@ -4,7 +4,8 @@ import Model
 enum ConsumerStep {
     /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
-    /// Waits until the other nodes confirm that they forward messages for the filter. In-memory topics need this.
+    /// Waits until the other nodes confirm that they forward the messages that match the filter. Messages of in-memory
+    /// topics reach this node only if it has asked for them.
     case awaitInterest(TopicFilter)
     /// Waits until the subscription's group has started.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
@@ -13,7 +14,7 @@ enum ConsumerStep {
     case save(ConsumerSaves.Action)
 
     enum Scan {
-        /// Notes the end of each topic as the starting point of a new subscription.
+        /// Makes a new subscription start at the current end of each topic.
         case start
         /// Finds the topics in which a resumed consumer is behind.
         case resume
@@ -31,8 +32,8 @@ enum ConsumerStep {
 }
 
 extension Shard {
-    /// Adds subscriptions. They receive messages at once. The reply is sent only when the start position of each
-    /// subscription has been saved and replicated.
+    /// Adds subscriptions, which start to receive messages at once. The reply is sent only after the start position of
+    /// each subscription has been saved and replicated.
     func subscribe(
         _ consumer: Consumer, to subscriptions: [ConsumerSubscription], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -68,8 +69,8 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions. Called when the record that names the consumer's new connection has been
-    /// replicated.
+    /// Restores a consumer's subscriptions. When a connection opens a consumer, the directory writes a record that says
+    /// so. This method is called once that record has been replicated.
     func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
@@ -135,8 +136,8 @@ extension Shard {
         return true
     }
 
-    /// Asks the other nodes to forward a filter's messages. This is skipped if the filter is the name of a topic on
-    /// disk, because those messages reach every node anyway.
+    /// Asks the other nodes to forward the messages that match a filter. Does nothing if the filter is the name of a
+    /// topic that is stored on disk, because the messages of such a topic reach every node anyway.
     func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter), let announcement = subscriptions.holdInterest(in: filter, &turn)
@@ -191,8 +192,8 @@ extension Shard {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the pending subscriptions of a consumer that is closing, within the work limit for one iteration of the
-    /// event loop. This is needed because some clients subscribe and then disconnect without waiting for the reply.
+    /// Starts the pending subscriptions of a consumer that is closing, because some clients subscribe and then
+    /// disconnect without waiting for the reply. Stops at the work limit for one iteration of the event loop.
     func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.namesPerTurn
         for step in consumer.steps where budget > 0 {
@@ -210,8 +211,8 @@ extension Shard {
         }
         consumer.stage = .open
         reportRights(of: consumer, &turn)
-        // The stored record says that some of the restored deliveries were never sent. They are about to be sent, so
-        // schedule a save that updates the record.
+        // The consumer's record marks some of the restored deliveries as not yet sent. They are about to be sent, so
+        // schedule a save to update the record.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { run(.reply(.opened(opened), client.request), consumer, &turn) }
         serve(consumer, &turn)

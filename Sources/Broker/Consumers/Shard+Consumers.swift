@@ -139,7 +139,8 @@ extension Shard {
 
     // MARK: Saving
 
-    /// Runs an action once the consumer's current state is replicated, or at once if the consumer is not stored.
+    /// Saves the consumer, and runs `action` once the save has been replicated. If the consumer is not durable, runs
+    /// `action` at once.
     func save(_ consumer: Consumer, then action: ConsumerSaves.Action, _ turn: inout Turn) {
         if consumer.isDurable { consumer.saves.saveSoon(then: action, &turn) } else { run(action, consumer, &turn) }
     }
@@ -166,8 +167,8 @@ extension Shard {
         case .release(let id):
             guard consumer.window.contains(id) else { return }
             consumer.window.setStage(.released, of: id.number)
-            // Send `released` now only if the delivery is in flight. For a queued delivery, it is sent when the
-            // delivery reaches the front of the queue.
+            // Send `released` now only if the delivery is in flight. If the delivery is still queued, `released` is
+            // sent when the delivery reaches the front of the queue.
             if consumer.window[id.number]?.deadline != nil { notify(consumer, .consumer(.released(id.number)), &turn) }
         case .admitMembers: consumers.groups[consumer.key]?.start(&turn)
         }
@@ -179,9 +180,9 @@ extension Shard {
 
     // MARK: Closing
 
-    /// Stores a consumer's final state and releases it.
+    /// Stores a consumer's final state and releases the consumer.
     ///
-    /// - Parameter refusal: the error for the consumer's pending requests; nil if its connection has closed.
+    /// - Parameter refusal: the error for the consumer's pending requests; nil if the consumer's connection has closed.
     func close(
         _ consumer: Consumer, expiry: Duration? = nil, keepsWill: Bool = true,
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
@@ -228,7 +229,7 @@ extension Shard {
         if consumer.isOpen { reportRights(of: consumer, &turn) }
     }
 
-    /// Tells the directory if the holder's rights have changed since the last report.
+    /// Tells the directory when the session that holds the consumer has different rights than at the last report.
     func reportRights(of consumer: Consumer, _ turn: inout Turn) {
         guard let principal = session(of: consumer).map({ sessions[$0].principal }),
             consumer.reportedPrincipal?.hasRights(of: principal) == false
@@ -299,8 +300,8 @@ extension Shard {
     func route(_ message: ConsumerMessage, _ turn: inout Turn) {
         switch message {
         case .inquiry(let key, let inquiry, _):
-            // Process the records that are waiting for this loop, so that the answer includes every record that this
-            // node has acknowledged.
+            // First process the records that are waiting for this loop. The answer to the inquiry must take into
+            // account every record that this node has acknowledged.
             deliver(ledger.drainMailbox(), &turn)
             directory?.inquired(key, inquiry, &turn)
             deliverDirectoryWrites(&turn)

@@ -10,8 +10,8 @@ import Model
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// How far the dispatcher has read. Each message up to this cursor was either enqueued here, or skipped because
-    /// another node dispatches it.
+    /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
+    /// skipped because another node dispatches it.
     var readThrough: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
@@ -24,15 +24,15 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// The offsets to skip after the dispatcher has rewound its read position. These messages were already enqueued
-    /// before the rewind.
+    /// The offsets that the dispatcher enqueued before it moved its read position back. When it reads these messages a
+    /// second time, it skips them.
     var skipped = OffsetRanges()
-    /// Offsets that members acknowledged after another node took over the partition. They are not in the group's record
-    /// yet.
+    /// The offsets of messages that this node dispatched, but that were acknowledged only after another node had taken
+    /// over their partition. These offsets are not in the group's record yet.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
-    /// Members that are paused because they declined a message, and when each pause ends; earliest first.
+    /// The members that are paused because they declined a message. The list is sorted by the end of the pause.
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
@@ -91,8 +91,8 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue has reached one of `limits`, divided by `share`. For example, a `share` of 2 asks whether the
-    /// queue is at least half full.
+    /// Whether the queue has reached `1 / share` of its message limit or of its byte limit. For example, a `share` of 2
+    /// asks whether the queue is at least half full.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }
@@ -187,8 +187,8 @@ struct GroupDispatcher {
         }
     }
 
-    /// The offsets of the messages that were acknowledged or abandoned, in the partitions for which `isOwned` returns
-    /// true.
+    /// Returns the offsets of the settled (acknowledged or abandoned) messages. Only partitions for which `isOwned`
+    /// returns true are examined.
     ///
     /// - Parameters:
     ///   - floor: returns an offset for each partition. The messages up to that offset are already known to be settled.

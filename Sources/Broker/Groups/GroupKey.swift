@@ -19,7 +19,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
         self.init(topic: topic, name: options.name, acknowledges: options.acknowledges)
     }
 
-    /// FNV-1a (64 bits) over the topic, the name and the kind of the group. The hash is the same on all nodes.
+    /// A 64-bit FNV-1a hash of `topic`, `acknowledges` and `name`. The hash is the same on all nodes.
     var hash64: UInt64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
@@ -32,9 +32,9 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// A node's score in rendezvous hashing. When a node stops or restarts, another node must dispatch its remaining
-    /// messages to this group. The live node with the highest score does that. `origin` identifies the node that
-    /// stopped, and `node` is the candidate.
+    /// The score of the candidate `node` in rendezvous hashing. `origin` identifies a node that has stopped or
+    /// restarted, and whose remaining messages must still be dispatched to this group. The live node with the highest
+    /// score dispatches them.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1

@@ -1,6 +1,6 @@
 import Model
 
-/// The members of the queue groups that one event loop dispatches to. The members can be connected to any node.
+/// The members of the queue groups for which one event loop is responsible. A member can be connected to any node.
 package struct GroupMembers {
     private let home: NodeID
     private var balancers: [GroupKey: LoadBalancer<GroupMember>] = [:]

@@ -29,7 +29,7 @@ package struct GroupMemberships {
         var ackTimeout: Duration
         /// Whether the subscription is active, so that the member can receive messages.
         var isLive = false
-        /// The cursor that the member was last told: the highest offset in each partition.
+        /// For each partition, the highest offset that this node has reported to the member.
         var reported = Cursor()
     }
 
@@ -43,8 +43,8 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Checks the presence limits before a connection joins a queue group, because each membership needs a presence
-    /// entry. Returns nil if there is room, or if the connection is already in a group on this topic.
+    /// Checks whether a connection can join a queue group. Each membership needs a presence entry, so the presence
+    /// limits apply. Returns nil if there is room, or if the connection is already in a group on this topic.
     ///
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -67,7 +67,8 @@ package struct GroupMemberships {
             clients[connection]!.groups[topic]!.announcement = announcement
             clients[connection]!.groups[topic]!.ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
-            // Unacknowledged messages from the connection's previous group go to other members.
+            // If the connection was in another group on this topic, forget its unacknowledged messages. That group
+            // gives them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[connection]!.groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
@@ -113,7 +114,8 @@ package struct GroupMemberships {
         return membership.isLive && membership.key == work.key && client.work.count < settings.openRequestsPerConnection
     }
 
-    /// Declines all further messages for a connection. Returns whether the connection has no unacknowledged messages.
+    /// Makes this loop decline all further group messages for a connection. Returns true if the connection has nothing
+    /// left to acknowledge.
     package mutating func stopDeliveries(to connection: ConnectionID) -> Bool {
         clients[connection]?.isMoving = true
         return clients[connection]?.work.isEmpty ?? true
@@ -134,8 +136,8 @@ package struct GroupMemberships {
     /// Returns a cursor update to send to a group member before its next message. The update moves the member's cursor
     /// past earlier messages that went to other members.
     ///
-    /// - Parameter unseen: the offsets that have not been reported to the member yet. After the call, it contains only
-    ///   offsets that come after the message.
+    /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes all of them
+    ///   except those that come after the next message, which is at `offset` in `partition`.
     package mutating func reportPassedOffsets(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName
@@ -180,8 +182,8 @@ package struct GroupMemberships {
         edit(connection) { $0.work.remove(number) }
     }
 
-    /// Forgets the unacknowledged messages that came from a node that has since stopped or restarted. Another node
-    /// redelivers these messages.
+    /// Forgets the unacknowledged messages whose dispatching node has stopped or restarted. Another node redelivers
+    /// these messages.
     package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
             edit(connection) { [location] client in

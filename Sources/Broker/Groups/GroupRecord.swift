@@ -15,13 +15,14 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. An active group writes its record again long before this limit would drop it.
+    /// How many messages `$groups` keeps. The record of an active group is written again long before this limit would
+    /// drop the previous copy.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
     package let generation: UInt32
-    /// The user who created the group; nil if an older version wrote the record. The group counts towards this user's
-    /// limit.
+    /// The user who created the group. The group counts towards this user's limit on groups. Nil if an older version of
+    /// Roost wrote the record.
     var user: String?
     /// Where the group started. Earlier messages never belonged to the group.
     package var start: Cursor
@@ -45,8 +46,8 @@ package struct GroupRecord: Equatable {
 
     /// Decodes a group's record from a message in the topic `$groups`. Returns nil if the payload is malformed.
     ///
-    /// Also returns nil if the name of the group's topic is too long. The group needs a dead-letter topic, and `$dead/`
-    /// plus the name must fit into the length limit for topic names.
+    /// Also returns nil if the name of the group's topic is too long. The group's dead-letter topic is named
+    /// `$dead/<topic>`, and that name must also fit the length limit for topic names.
     init?(_ payload: [UInt8]) {
         guard let view = try? JSONView(parsing: payload), let name = view["topic"]?.string,
             let topic = try? TopicName(name), topic.deadLetters != nil, let group = view["group"]?.string,
@@ -63,8 +64,8 @@ package struct GroupRecord: Equatable {
             return nil
         }
         guard let text = view["settled"]?.string else { return }
-        // Ignore ranges that cannot be parsed, because a later version may use another format. Some messages are then
-        // redelivered, but none is lost.
+        // Ignore ranges that cannot be parsed, because a later version of Roost may use another format. Some messages
+        // are then redelivered, but none is lost.
         do throws(FormatError) { settled = try OffsetRanges(compactText: text) } catch { return }
         absorbSettled()
     }
@@ -105,9 +106,9 @@ package struct GroupRecord: Equatable {
     /// message counts as acknowledged or abandoned if either record says so.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // `done` covers only the messages after a record's own start. If one record starts at offset 10 and the other
-        // at 20, the second record says nothing about offsets 11 to 20. Convert `done` to explicit ranges, so that the
-        // merge does not mark those offsets as settled.
+        // `done` covers only the messages after a record's own `start`. Suppose that one record starts after offset 10
+        // and the other after offset 20. The second record then says nothing about offsets 11 to 20, and the merge must
+        // not mark them as settled because of it. So first convert each record's `done` to explicit ranges.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -125,15 +126,15 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// For the given partitions, replaces the cursor `done` with an explicit range from `start` to `done`.
+    /// Moves the progress in the given partitions from `done` to `settled`, as one range from `start` to `done`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
         done = Cursor(done.offsets.filter { !partitions.contains($0.key) })
     }
 
-    /// Advances `done` over the ranges in `settled` that follow it without a gap. Then limits the number of remaining
-    /// ranges.
+    /// Moves `done` forward over each range in `settled` that starts directly after it. For example, if `done` is 5 and
+    /// 6...9 is settled, `done` becomes 9. Then keeps at most ``rangeLimit`` of the remaining ranges.
     private mutating func absorbSettled() {
         for partition in settled.partitions {
             let floor = floor(of: partition)
@@ -163,10 +164,10 @@ struct KnownGroup {
     let sequence: UInt64
     /// Whether this node wrote the first record.
     let isOwn: Bool
-    /// How many `$groups` records this loop had merged when the group's newest record arrived (see
-    /// ``KnownGroups/recordCount``).
+    /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived. The difference from the current
+    /// value tells how many records have arrived in `$groups` since then.
     var mark: UInt64
-    /// When the group last had members, or when its first record arrived.
+    /// When the group last had members. The initial value is the time when the group's first record arrived.
     var lastUsed: MonotonicTime
     /// The time of the group's newest record. It is the same on all nodes.
     var lastRecordTime: WallTime

@@ -10,8 +10,8 @@ package struct GroupRecords {
     package enum Change {
         /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
         case none
-        /// The record would replace an expired group with the same name, but the limit on groups leaves no room for a
-        /// new group.
+        /// The known group with this name had expired, and was removed. The record would have started a new group, but
+        /// there are too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -60,8 +60,8 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a record that has arrived in `$groups`. Returns true if it is time to check which records must be written
-    /// again, before retention drops them.
+    /// Counts a record that has arrived in `$groups`. Each new record brings older ones closer to being dropped by the
+    /// retention limit. Returns true if it is time to check which of them must be written again.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groupRefresh / 10) == 0 else { return false }
@@ -126,8 +126,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept if its record is not written again. A group that has never acknowledged or abandoned a
-    /// message has a shorter lifetime. Groups that the topic's owner created always have the full lifetime.
+    /// How long a group is kept after its record was last written. The lifetime is shorter if the group has never
+    /// acknowledged or abandoned a message, unless the topic's owner created the group.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
@@ -152,7 +152,7 @@ package struct GroupRecords {
         return renewalsAt
     }
 
-    /// Returns whether the scheduled check is due. The caller then schedules the next one.
+    /// Returns whether the scheduled renewal check is due. If it is, the caller must schedule the next check.
     mutating func startScheduledRenewals(at now: MonotonicTime) -> Bool {
         guard renewalsAt <= now else { return false }
         renewalsAt = .distantFuture
@@ -160,8 +160,9 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be written to `$groups` again now. The result is empty if no
-    /// check is due. Without a new copy of its record, a group would expire, or retention would drop the record.
+    /// Returns those of `keys` whose records must now be written to `$groups` again. This keeps a group from expiring,
+    /// and keeps the retention limit of `$groups` from dropping the group's last record. The result is empty if no
+    /// renewal check is due.
     ///
     /// Groups that have had no members for a long time are left out.
     package mutating func dueRenewals(

@@ -1,10 +1,10 @@
 import Model
 
-/// Decides for which partitions this node dispatches messages to queue groups.
+/// Decides which partitions this node is responsible for when it dispatches messages to queue groups.
 ///
 /// Each node writes to partitions of its own, and always dispatches their messages. When a node stops, its partitions
-/// have no dispatcher. The same is true after a restart, because the node then writes to new partitions. For groups
-/// with acknowledgements, one live node takes over each partition that was left behind.
+/// have no dispatcher. A restart also leaves the old partitions without a dispatcher, because the restarted node writes
+/// to new ones. For groups with acknowledgements, one live node takes over each partition that was left behind.
 ///
 /// The nodes agree on who takes over only if they agree on which nodes are alive. So they wait until no node has
 /// started or stopped for ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, the wait ends after
@@ -22,12 +22,12 @@ package struct GroupShares {
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
     /// The nodes that have appeared or reappeared since partitions were last assigned. While such a node is alive, it
-    /// dispatches its own messages, and this node skips them. If this node later takes over those partitions, it must
-    /// read the skipped messages again.
+    /// dispatches its own messages, and this node skips them. If that node disappears again and this node takes over
+    /// its partitions, this node must go back and read the skipped messages.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The deadline for the next assignment, even if the cluster keeps changing.
+    /// The latest time for the next assignment. Changes in the cluster cannot postpone the assignment beyond this time.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -46,8 +46,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // Check `living` as well as the last assignment. A node may have come back since that assignment, and it then
-        // dispatches its own messages.
+        // The last assignment is not enough: the node that wrote the partition may have come back since then. If that
+        // node is in `living`, it dispatches its own messages.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -71,7 +71,7 @@ package struct GroupShares {
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
     /// - Parameter ignoringIfUnchanged: if true, an assignment is scheduled only if the set has changed. Pass true if
-    ///   something else caused the call, such as a change in reachability.
+    ///   the call may have another cause than a node that started or stopped, such as a change in reachability.
     /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
     package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
         -> MonotonicTime?
@@ -101,7 +101,7 @@ package struct GroupShares {
     }
 
     /// Returns the nodes that disappeared less than `delay` ago. For now, they still count as alive and keep their
-    /// partitions. Also schedules the next assignment for `delay` after the earliest disappearance.
+    /// partitions. Also schedules the next assignment for the moment when the first of them has been gone for `delay`.
     private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -1,6 +1,7 @@
 import Model
 
-/// All of the cluster's queue groups with acknowledgements, as stored in `$groups`, with counts per topic and per user.
+/// All queue groups in the cluster that use acknowledgements, as stored in `$groups`. Also counts the groups of each
+/// topic and of each user.
 struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
@@ -40,8 +41,8 @@ struct KnownGroups {
         keys(of: topic).count { groups[$0]?.record.user == user }
     }
 
-    /// Whether there is room for a group that another node has created. Such groups may exceed the configured limit.
-    /// The reason is that during a network partition, each side can create groups up to that limit.
+    /// Whether there is room for a group that another node has created. This check allows more groups than the
+    /// configured limit, because during a network partition each side can create groups up to that limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
 
     /// Why a user may not create another group in a topic; nil if the user may.
@@ -72,7 +73,7 @@ struct KnownGroups {
         return all < limit && own < max(1, limit / 2) || own < max(1, limit / 20)
     }
 
-    /// The hard limit for all groups, as a multiple of the configured limit.
+    /// The hard limit on the number of groups is this many times the configured limit.
     private static var reserve: Int { 4 }
 
     private mutating func count(_ change: Int, of user: String) {

@@ -35,7 +35,7 @@ package struct OffsetRanges: Equatable {
         sets[partition]?.contains(offset) ?? false
     }
 
-    /// Adds the offsets after `first` up to and including `last`, except those in `holes`.
+    /// Adds the offsets from `first + 1` through `last`, except those in `holes`.
     ///
     /// - Parameter holes: offsets in ascending order.
     package mutating func insert(
@@ -94,8 +94,9 @@ package struct OffsetRanges: Equatable {
 extension OffsetRanges {
     /// The ranges as base64url text.
     ///
-    /// The encoding starts with the version and the number of partitions. Each partition has its node, epoch,
-    /// generation and number of ranges. Each range has its distance from the end of the previous one, and its length.
+    /// The encoding starts with the format version and the number of partitions. For each partition, it then contains
+    /// the node, epoch, generation, number of ranges and the ranges. Each range is two numbers: the gap since the end
+    /// of the previous range, and the length.
     package var compactText: String {
         var writer = ByteWriter()
         writer.u8(Self.formatVersion)
@@ -133,7 +134,7 @@ extension OffsetRanges {
             for _ in 0..<count {
                 let (lower, isBeyond) = end.addingReportingOverflow(try reader.varint())
                 let (upper, isTooLong) = lower.addingReportingOverflow(try reader.varint())
-                // Offsets start at 1, and two ranges cannot be adjacent, because the encoder merges such ranges.
+                // `lower` must be greater than `end`: offsets start at 1, and the encoder merges adjacent ranges.
                 guard !isBeyond, !isTooLong, lower > end, upper > lower else { throw .invalid("ranges") }
                 sets[partition, default: RangeSet()].insert(contentsOf: lower..<upper)
                 end = upper

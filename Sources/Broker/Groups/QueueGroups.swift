@@ -3,8 +3,8 @@ import Model
 /// Dispatches messages to the members of queue groups, for one event loop.
 ///
 /// A message is dispatched by the node on which it was published. That node gives the message to one member of each
-/// group. The member can be connected to any node. If the publishing node dies, a living node takes over its remaining
-/// messages. On each node, one event loop is responsible for a group.
+/// group. The member can be connected to any node. If the dispatching node dies, a live node takes over its remaining
+/// messages. On each node, each group is handled by one event loop.
 ///
 /// The topic `$groups` stores the progress of groups with acknowledgements. Groups without acknowledgements exist only
 /// while they have members.
@@ -23,7 +23,7 @@ package struct QueueGroups {
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
-    /// Groups that have messages to dispatch, or to read from the log, the next time the scheduled work runs.
+    /// The groups that the next round (see `dueAt`) must serve, by dispatching their messages or reading from the log.
     private var groupsWithWork: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
@@ -31,8 +31,8 @@ package struct QueueGroups {
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
     /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
     private var acknowledgementsToResend: [(id: DeliveryID, session: String)] = []
-    /// When the next round is due. A round does the scheduled work: takeovers, dead letters, progress records and
-    /// retries.
+    /// When the next round is due. A *round* does all scheduled work: it reassigns partitions, writes dead letters and
+    /// progress records, and retries what has failed.
     private var dueAt = MonotonicTime.distantFuture
     /// When the progress of the groups in `changed` is next written to `$groups`.
     private var recordsAt = MonotonicTime.distantFuture
@@ -232,7 +232,7 @@ package struct QueueGroups {
         guard dispatchers[key]?.read == id else { return }
         dispatchers[key]!.read = nil
         guard case .success(let page) = result else {
-            // Try the read again later, within the time `groupRetry`.
+            // Retry the read in the next round of scheduled work, which runs after `groupRetry` at the latest.
             groupsWithWork.insert(key)
             return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
         }
@@ -250,7 +250,8 @@ package struct QueueGroups {
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
-        // Stop dispatching while the backlog of unwritten dead letters is full, so that it cannot keep growing.
+        // Stop dispatching while too many dead letters are waiting to be written. Otherwise, their number could keep
+        // growing.
         guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
@@ -294,8 +295,8 @@ package struct QueueGroups {
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles a member's acknowledgement of a message. In a group without acknowledgements, the member's event loop
-    /// sends this automatically on delivery.
+    /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, the client sends
+    /// none. Instead, the member's event loop acknowledges the message when it delivers it.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
         guard let (key, work) = revoke(id, from: session, &turn) else { return }
@@ -307,8 +308,8 @@ package struct QueueGroups {
         dispatch(key, &topics, &turn)
     }
 
-    /// Handles a message that did not reach its member. The message goes to another member, and the attempt does not
-    /// count. The original member is paused briefly.
+    /// Handles a message that could not be delivered to the chosen member. That member is paused briefly, and the
+    /// message is dispatched again. The failed delivery does not count as an attempt.
     package mutating func declined(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
         guard let (key, given) = revoke(id, from: session, &turn) else { return }
         var work = given
@@ -356,8 +357,8 @@ package struct QueueGroups {
     private mutating func redeliver(
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
-        // Skip the retry if the message is already done. While this node was cut off from the cluster, another node may
-        // have dispatched the message and received the acknowledgement.
+        // Skip the retry if the message has already been acknowledged or abandoned. For example, while this node was
+        // cut off from the cluster, another node may have dispatched the message and received the acknowledgement.
         guard key.acknowledges, !work.isHandedOver, !records.isSettled(work.offset, of: work.partition, key) else {
             return noteProgress(of: key, &turn)
         }
@@ -372,7 +373,7 @@ package struct QueueGroups {
         }
     }
 
-    /// Schedules a retry of an acknowledgement that did not reach the node that dispatched the message. Does nothing if
+    /// Schedules an acknowledgement to be sent again, because it did not reach the dispatching node. Does nothing if
     /// that node is gone.
     package mutating func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
         guard acknowledgementsToResend.count < settings.groupAcknowledgementRetries, shares.hasSeenLately(id.origin)
@@ -399,8 +400,9 @@ package struct QueueGroups {
 
     /// Whether a round of scheduled work (takeovers, dead letters, progress records and retries) is due.
     ///
-    /// The shard then calls ``recordsToWriteBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``drainDeadLetters()``,
-    /// ``recordsToWrite(_:_:)`` and ``endRound(_:_:)``, in this order, and writes what they return.
+    /// If it is, the shard calls ``recordsToWriteBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``drainDeadLetters()``,
+    /// ``recordsToWrite(_:_:)`` and ``endRound(_:_:)``, in this order, and writes the records and dead letters that
+    /// they return.
     package mutating func beginRound(at now: MonotonicTime) -> Bool {
         guard dueAt <= now else { return false }
         dueAt = .distantFuture
@@ -458,7 +460,7 @@ package struct QueueGroups {
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
     /// - Parameter ignoringIfUnchanged: if true, partitions are reassigned only if the set has changed. Pass true if
-    ///   something else caused the call, such as a change in reachability.
+    ///   the call may have another cause than a node that started or stopped, such as a change in reachability.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
             wake(at: time, &turn)
@@ -477,8 +479,9 @@ package struct QueueGroups {
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// Reassigns partitions if an assignment is due. This node takes over partitions from nodes that have stopped or
-    /// restarted, and releases partitions that now belong to another node. Also resends lost acknowledgements.
+    /// Reassigns partitions if an assignment is due. The reassignment works in both directions: this node takes over
+    /// partitions from nodes that have stopped or restarted, and gives up partitions that now belong to another node.
+    /// Also resends lost acknowledgements.
     ///
     /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. Group members on this
     ///   loop can still acknowledge the messages that these nodes have dispatched.
@@ -518,7 +521,8 @@ package struct QueueGroups {
         return found
     }
 
-    /// Rewinds to the group's recorded progress in the partitions that this node has just taken over.
+    /// Moves the group's read position back to its recorded progress in the given partitions, for example because this
+    /// node has just taken them over.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
         var offsets = dispatchers[key]!.readThrough.offsets
@@ -534,8 +538,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles a page that was read from `$groups` during startup. Records that arrive while this read is running are
-    /// merged at once.
+    /// Handles a page that was read from `$groups` during startup. New records do not wait for this read to finish:
+    /// they are merged as soon as they arrive.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -575,7 +579,7 @@ package struct QueueGroups {
             if reader.isFinished { start(key, &topics, &turn) }
         case .merged(let before, let after):
             guard dispatchers[key] != nil, item.record.origin != location.origin else { return }
-            // Messages that other nodes have settled need not be dispatched here.
+            // Do not dispatch messages that were already acknowledged or abandoned on another node.
             dispatchers[key]!.dropWaiting { after.isSettled($0.offset, of: $0.partition) }
             let earlier = before.start.offsets.keys.filter { after.start[$0] < before.start[$0] }
             goBack(key, Set(earlier.filter { shares.includes($0, of: key) }), from: before, &topics)
@@ -634,8 +638,8 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the records to write before ``takeOver(_:_:)``. `takeOver` discards the progress of each partition that
-    /// it releases, so the progress must be saved first.
+    /// Returns the progress records that must be written before ``takeOver(_:_:)`` runs. That method can also hand
+    /// partitions over to other nodes, and this node then forgets its unsaved progress in those partitions.
     mutating func recordsToWriteBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }
@@ -687,8 +691,8 @@ package struct QueueGroups {
     /// What is known about a group with acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { records.group(key, generation: generation) }
 
-    /// Why a user may not create this group (one with acknowledgements). Returns nil if creating it is allowed, or if
-    /// it already exists.
+    /// Why a user may not create a group that uses acknowledgements. Returns nil if the user may create it, or if the
+    /// group already exists.
     package func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
         records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin)
     }

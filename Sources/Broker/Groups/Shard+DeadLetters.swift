@@ -13,8 +13,8 @@ extension Shard {
                 groups.keepDeadLetter(work, of: key)
                 continue
             }
-            // The message id allows deduplication. The same dead letter can be written again after a crash or when
-            // another node takes over.
+            // The same dead letter can be written twice, after a crash or when another node takes over. The message id
+            // lets the broker recognize the duplicate.
             let draft = Draft(
                 topic: name, event: "dead-letter", key: message.key, publisher: "", source: "",
                 messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= settings.textBytes
@@ -38,11 +38,12 @@ extension Shard {
         guard let definition = topics[topic]?.definition else { return nil }
         if let letters {
             if letters.keepsDeadLetters(of: definition) { return name }
-            // These dead letters are left over from a deleted topic with the same name. Older versions of Roost did not
-            // delete dead letters together with their topic.
+            // The existing dead-letter topic belongs to an earlier topic with the same name, which was deleted. Older
+            // versions of Roost left the dead-letter topic behind when they deleted a topic.
             _ = ledger.destroyTopic(name, authorizedBy: letters)
         }
-        // Dead letters have the same retention as their topic, unless the configuration has a rule for them.
+        // The dead-letter topic gets the retention of the original topic, unless a rule in the configuration sets
+        // another retention for it.
         let retention = access.rule(for: name)?.retention ?? definition.settings.retention
         let creation = TopicCreation(
             name: name, kind: .stream, durability: .disk, owner: definition.owner, groups: definition.groups,

@@ -21,7 +21,7 @@ extension Shard {
         return !groups.hasMessagesInFlight
     }
 
-    /// Prepares a connection to move to another node: its queue groups give their messages to other members.
+    /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.
     ///
     /// - Returns: true if the connection has no message left to acknowledge.
     package func stopGroupDeliveries(to connection: ConnectionID) -> Bool {
@@ -99,8 +99,9 @@ extension Shard {
         return memberships.refusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// Makes sure that the record of a group with acknowledgements is durable before a member joins. For a new group,
-    /// the start cursor must reach a majority of the nodes. From then on, the group loses no messages.
+    /// Makes sure that a group's record is durable before a member joins. Only groups with acknowledgements have a
+    /// record. If the group is new, the record with its start position must reach a majority of the nodes. From then
+    /// on, the group loses no messages.
     func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

@@ -9,8 +9,8 @@ package struct NodeCensus: Sendable {
     fileprivate var knownUsers = KnownUsers()
     fileprivate var answeredLoops = 0
 
-    /// The number of users. It can be too high if an event loop has more than ``UserList/limit`` users, because a user
-    /// who is connected to several loops may then be counted more than once.
+    /// The number of users on the node. If an event loop has more than ``UserList/limit`` users, the number can be too
+    /// high: a user who is connected to several loops may then be counted more than once.
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 
@@ -21,7 +21,8 @@ package struct CensusReport: Sendable {
     var version = Version.text
     /// The number of event loops on the node.
     let loops: Int
-    /// The loop's number of clients; nil if more parts follow.
+    /// The number of clients on the event loop. It is set only in the last part of the answer, so nil means that more
+    /// parts follow.
     var clients: UInt64?
     var subscribers: [TopicName: UInt64] = [:]
 
@@ -101,7 +102,7 @@ struct Censuses {
         if pending[number]?.unanswered.isEmpty == true { reply(to: number, &sessions, &turn) }
     }
 
-    /// Sends the result of a census. It includes only the nodes whose event loops have all answered.
+    /// Sends the result of a census. A node is included only if all of its event loops have answered.
     mutating func reply(to number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
         turn.cancel(.census(number))
         guard let census = pending.removeValue(forKey: number), sessions.index(of: census.connection) != nil else {

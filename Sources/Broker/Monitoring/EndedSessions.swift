@@ -35,7 +35,7 @@ struct EndedSessions {
         oldest = (oldest + 1) % Self.limit
     }
 
-    /// The user's most recently ended session.
+    /// The last of the user's sessions to end.
     func last(of user: String) -> Entry? { newestFirst.first { $0.user == user } }
 
     /// The most recently ended sessions that were subscribed to the topic, newest first.

@@ -1,6 +1,7 @@
 import Model
 
-/// The connections that receive the node's metrics once a second. The loop requests the metrics once for all of them.
+/// The connections that receive the node's metrics once a second. The loop makes one request for the metrics and sends
+/// the result to all of these connections.
 package struct FigureFollowers {
     /// The time between two reports.
     private static var interval: Duration { .seconds(1) }

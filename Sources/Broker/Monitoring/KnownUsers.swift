@@ -1,7 +1,7 @@
 import Model
 
-/// The users who are connected to one event loop. Every loop sends its list to the other nodes, so that they can report
-/// who was connected to a node that has failed.
+/// The users who are connected to one event loop. Every loop sends its list to the other nodes. If the loop's node
+/// fails, the other nodes can still report who was connected to it.
 package struct UserList: Equatable, Sendable {
     /// The id and epoch of the loop's node.
     package let origin: Origin
@@ -42,8 +42,8 @@ struct KnownUsers {
         lists[loop] = list
     }
 
-    /// Returns the peers among `runs` that still need this version of the loop's user list, sorted. Also marks them as
-    /// up to date, so the caller must send them the list.
+    /// Returns the peers among `runs` that have not been sent this version of the loop's user list, sorted by node. The
+    /// caller must send them the list, because this method records it as sent.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }

@@ -19,7 +19,7 @@ struct LoopView {
     let subscriptions: Subscriptions
     let memberships: GroupMemberships
     let consumers: Consumers
-    /// Whether a message is hidden from a session that may read its topic.
+    /// Whether a message is hidden from a session, even though the session has permission to read the topic.
     let isHidden: (Sequenced, Message, SessionIndex) -> Bool
 
     func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client { location.client(sessions[sessionIndex]) }
@@ -145,8 +145,8 @@ struct LoopView {
             + (selectors.count > 3 ? ", or \(selectors.count - 3) further filters" : "")
     }
 
-    /// Lists some of a session's subscriptions. Those with names similar to the topic come first, because the user may
-    /// have confused them.
+    /// Lists some of a session's subscriptions. Filters that resemble the topic's name come first, because the user may
+    /// have meant to subscribe to the topic.
     private func subscriptions(of sessionIndex: SessionIndex, near name: TopicName) -> String {
         let filters = sessions[sessionIndex].subscriptions.keys(upTo: 1_000).sorted()
         let near = filters.filter { $0.isNear(name) }
@@ -176,7 +176,7 @@ struct LoopView {
         return visibility(of: item, &selected, sessionIndex, feed)
     }
 
-    /// Whether a session's client gets a message or the message is withheld from it, and why.
+    /// Whether a message is sent to a session's client or withheld, and why.
     func visibility(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
@@ -188,7 +188,8 @@ struct LoopView {
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
-    /// How a session's consumer receives a topic's messages; nil if it has not subscribed to the topic.
+    /// Whether a session's consumer is sent a topic's messages directly, with a delay, or through a queue group.
+    /// Returns nil if the consumer has not subscribed to the topic.
     private func consumerStanding(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String)? {
         guard let consumer = consumers[sessions[sessionIndex].connection] else { return nil }
         guard !consumer.subscriptions.matching(name).isEmpty else {
@@ -213,7 +214,7 @@ struct LoopView {
 }
 
 extension ShardLocation {
-    /// Creates a trace event that has happened on this node.
+    /// Creates a trace event that names this node as its source.
     func event(
         _ kind: TraceEvent.Kind, at time: WallTime, _ topic: TopicName?, _ client: TraceEvent.Client? = nil,
         _ outcome: TraceEvent.Outcome? = nil, _ reason: String = ""
@@ -223,8 +224,8 @@ extension ShardLocation {
         return event
     }
 
-    /// Describes a session for operators. If a connection has additional sessions (branches), they are shown with the
-    /// connection of its main session.
+    /// Describes a session for operators. A connection can have a main session and additional sessions (branches). For
+    /// a branch, the description uses the connection id of the main session.
     func client(_ session: Session) -> TraceEvent.Client {
         let location = TraceEvent.Client.Location(
             loop: loop, connection: session.root ?? session.connection, dialect: session.dialect)

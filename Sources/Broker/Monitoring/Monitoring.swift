@@ -1,15 +1,15 @@
 import Model
 
-/// What operators observe through one event loop: the node's metrics, counts of the cluster's clients, and traces.
+/// Handles one event loop's monitoring requests: the node's metrics, counts of the cluster's clients, and traces.
 ///
-/// All of these need the permission to monitor. Metrics and traces are streams, which end when the operator's
-/// connection closes or loses that permission.
+/// Each request needs the permission to monitor. Metrics and traces are streams. They end when the operator disconnects
+/// or loses that permission.
 package struct Monitoring {
     private var figures = FigureFollowers()
     private var censuses = Censuses()
     /// The traces of the operators who are connected to this loop.
     package var traces: Traces
-    /// The traces, from any node, for which this loop reports events.
+    /// The traces that this loop reports events to. They may have been started on any node.
     var watches: TraceWatches
 
     package init(location: ShardLocation) {
@@ -20,7 +20,8 @@ package struct Monitoring {
     /// Whether any trace needs events from this loop.
     var isTracing: Bool { !watches.isEmpty }
 
-    /// Stops sending metrics and traces to a closing connection. Also stops checking whether its client is reading.
+    /// Stops sending metrics and traces to a connection that is closing. Also cancels the receipt checks, in which
+    /// traces wait for this client to confirm that it has read a message.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         figures.remove(connection)
         traces.closed(connection, &turn)
@@ -74,8 +75,8 @@ package struct Monitoring {
         censuses.collect(report, &sessions, &turn)
     }
 
-    /// Sends the result of a census (a count of the cluster's clients) after its timeout. Nodes that have not answered
-    /// are left out.
+    /// Handles the timeout of a census (a count of the cluster's clients). Sends the result without the nodes that have
+    /// not answered.
     mutating func censusIsDue(_ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
         censuses.reply(to: number, &sessions, &turn)
     }

@@ -3,9 +3,9 @@ import Model
 extension TopicFilter {
     /// Whether this filter looks like a failed attempt to match the topic `name`.
     ///
-    /// - A filter without wildcards qualifies if it looks like a misspelling of the name.
-    /// - A wildcard filter qualifies if it does not match the name, although the levels before its first wildcard do.
-    ///   An example is `a/+` for `a/b/c`.
+    /// - Without wildcards: true if the filter looks like a misspelling of the name.
+    /// - With wildcards: true if the levels before the first wildcard match the name but the whole filter does not. An
+    ///   example is the filter `a/+` and the name `a/b/c`.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)

@@ -2,10 +2,10 @@ import Model
 
 /// What a node knows about a connection's output.
 package struct OutputState: Equatable, Sendable {
-    /// The bytes that the client's machine has not acknowledged, including those still queued on this node.
+    /// The number of bytes that are still queued on this node, or that the client's machine has not yet acknowledged.
     package let waitingBytes: UInt64
-    /// When the client was last heard from; nil if unknown. For a server-sent event stream, this is when the client's
-    /// machine was last heard from.
+    /// When the client last sent data; nil if unknown. A client that cannot answer pings, as with server-sent events,
+    /// may never send data. For such a client, this is the time of the last TCP ack.
     package let heardAt: WallTime?
     /// Whether the client answers pings.
     package let answersPings: Bool
@@ -38,9 +38,9 @@ struct ReceiptChecks {
 
     private struct Client {
         var checks: [Check] = []
-        /// The outstanding ping, and how many of the checks it covers.
+        /// The ping that the client has not answered yet. Its pong will confirm the first `count` entries of `checks`.
         var ping: (number: UInt64, count: Int)?
-        /// When to measure how much output is queued for the client, if it has not answered by then.
+        /// The client's deadline to answer. If the client misses it, the node measures the client's queued output.
         var due: MonotonicTime
     }
 
@@ -84,8 +84,8 @@ struct ReceiptChecks {
         return passed
     }
 
-    /// Returns a client's overdue checks. Each check is returned only once. It stays pending, so a late pong can still
-    /// confirm it.
+    /// Returns the overdue checks of a client that no earlier call has returned. These checks stay pending, so a late
+    /// pong can still confirm them.
     mutating func markLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {

@@ -1,7 +1,7 @@
 import Model
 
-// Reports the status of the node and the cluster. A client can request it once or subscribe to it. Each loop collects
-// the status once per second for all of its subscribers.
+// Reports the status of the node and the cluster. A client can request the status once or subscribe to it. Each loop
+// collects the status once per second, however many subscribers the loop has.
 extension Shard {
     func askForReport(
         _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn

@@ -4,9 +4,9 @@ import Model
 struct Trace {
     /// The maximum number of events queued for the operator. Further events are dropped.
     static let waitingLimit = 2_000
-    /// The maximum number of messages whose arrival at each node is tracked.
+    /// The maximum number of messages for which the trace records which nodes they have reached.
     static let messageLimit = 200
-    /// The maximum number of subscribers of a node that the trace remembers.
+    /// The maximum number of subscribers that the trace remembers per node.
     static let clientLimit = 200
     /// How long a message may take to reach a node before it is reported as missing.
     static let arrivalLimit: Duration = .seconds(2)
@@ -69,7 +69,7 @@ struct Trace {
         return true
     }
 
-    /// Makes sure that the trace does not later report the message as missing on `node`.
+    /// Marks the message as having reached `node`, so that the trace does not later report it as missing there.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)
@@ -87,7 +87,7 @@ struct Trace {
         if let location = client.location { clients[node]?[location] = nil }
     }
 
-    /// Removes and returns the subscribers of a node that cannot be reached any more, sorted.
+    /// Removes and returns the subscribers of `node`, sorted. Call it when the node becomes unreachable.
     mutating func removeClients(of node: NodeID) -> [TraceEvent.Client] {
         (clients.removeValue(forKey: node) ?? [:]).sorted {
             ($0.key.loop, $0.key.connection) < ($1.key.loop, $1.key.connection)
@@ -122,7 +122,7 @@ struct Trace {
     /// Returns the next events for the operator's client; nil if the client is not ready or there are no events.
     ///
     /// - Parameter isDue: true if the periodic timer makes this call. If nothing was sent since the timer last fired,
-    ///   the method then returns an empty reply as a keepalive.
+    ///   such a call returns a reply even without events. The empty reply serves as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
         guard isClientReady, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }

@@ -19,7 +19,8 @@ extension ByteWriter {
         varint(UInt64(report.loops))
         varint(UInt64(report.events.count))
         for event in report.events { self.event(event) }
-        // This section is omitted when empty, so that older builds can still decode such reports.
+        // The next section holds the events' `since` and `waitingBytes`. It is omitted if no event has either value, so
+        // that older builds can still decode the report.
         let waiting = report.events.enumerated().filter { $1.since != nil || $1.waitingBytes > 0 }
         guard !waiting.isEmpty else { return }
         varint(UInt64(waiting.count))

@@ -6,27 +6,27 @@ package struct TraceEvent: Equatable, Sendable {
     package enum Kind: String, Sendable {
         /// A client's message was accepted.
         case published
-        /// A client's message was refused. The reason says why.
+        /// A client's message was refused. The event's `reason` says why.
         case refused
         /// A message has reached a node.
         case arrived
-        /// A message has not reached a node in time. The reason says why.
+        /// A message has not reached a node in time. The event's `reason` says why.
         case missing
-        /// What happened to a message for one subscriber.
+        /// The event's `outcome` says whether one subscriber got a message.
         case delivery
-        /// The current state of a subscriber in the topic.
+        /// The event's `outcome` describes the current state of one subscriber.
         case subscriber
-        /// ``count`` more subscribers are not listed.
+        /// There are more subscribers than the trace lists. The event's ``count`` says how many are not listed.
         case more
         /// The connection of a subscriber has ended.
         case closed
-        /// A subscription was refused. The reason says why.
+        /// A subscription was refused. The event's `reason` says why.
         case subscriptionRefused = "subscription-refused"
         /// A node has become unreachable, or reachable again.
         case node
         /// Information about the topic.
         case topic
-        /// ``count`` events were dropped because there were too many.
+        /// Some events were dropped because there were too many. The event's ``count`` says how many were dropped.
         case leftOut = "left-out"
         /// All nodes have answered. From now on, messages are traced.
         case ready
@@ -34,7 +34,7 @@ package struct TraceEvent: Equatable, Sendable {
 
     /// What happened to a message for one subscriber.
     package enum Outcome: String, Sendable {
-        /// The message was written to the subscriber's connection. ``received`` or ``unread`` follows.
+        /// The message was written to the subscriber's connection. A later event reports ``received`` or ``unread``.
         case sent
         /// The client has answered a ping that was sent after the message, so it has read the message.
         case received
@@ -54,7 +54,7 @@ package struct TraceEvent: Equatable, Sendable {
         case unsubscribed
         /// The subscription is not active yet.
         case subscribing
-        /// The user is connected. The reason names the subscriptions.
+        /// The user is connected. The event's `reason` lists what the user has subscribed to.
         case connected
         /// The user is not connected.
         case absent
@@ -67,11 +67,10 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// The client's connection. It is nil if the client is a publisher and only its name is known, from the
-        /// message.
+        /// The client's connection; nil for a publisher that is known only by the name in its message.
         package var location: Location?
 
-        /// The connection on its node, and the protocol that it uses.
+        /// Identifies a connection within its node, and says which protocol the connection uses.
         package struct Location: Hashable, Sendable {
             package let loop: Int
             package let connection: ConnectionID
@@ -106,8 +105,8 @@ package struct TraceEvent: Equatable, Sendable {
     package var since: WallTime?
     /// For a client that is not reading, the number of bytes queued for it.
     package var waitingBytes: UInt64 = 0
-    /// The message as one JSON value. Empty if the message is too long or is a table row, or if the operator may not
-    /// read it.
+    /// The message as one JSON value. Empty if the message is too long, if it is a table row, or if the operator may
+    /// not read it.
     package var data: [UInt8] = []
 
     package init(_ kind: Kind, at time: WallTime, node: String, topic: TopicName? = nil, message: Stamp? = nil) {
@@ -122,8 +121,11 @@ package struct TraceEvent: Equatable, Sendable {
     static let dataLimit = 1_024
 }
 
-/// What to trace. If only `topic` is set, the trace covers all messages of that topic. If only `user` is set, it covers
-/// all messages of that user. If both are set, it covers what the user receives from the topic.
+/// What to trace.
+///
+/// - Only `topic` is set: all messages of that topic.
+/// - Only `user` is set: all messages that the user publishes or receives.
+/// - Both are set: what the user receives from the topic.
 package struct TraceSubject: Equatable, Sendable {
     package var topic: TopicFilter?
     package var user: String?
@@ -143,7 +145,7 @@ package struct TraceSubject: Equatable, Sendable {
     func showsAllSubscribers(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
 }
 
-/// Identifies a trace. The event loop to which the operator is connected assigns the number.
+/// Identifies a trace. The event loop that serves the operator's connection assigns `number`.
 package struct TraceID: Hashable, Sendable {
     /// The id and epoch of the operator's node.
     package let origin: Origin
@@ -186,9 +188,9 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// Usually 0. In the report that completes a loop's description of its subscribers (see ``TraceOrder/explains``),
-    /// this is the number of event loops on the node. The receiver then knows that this loop is done, and how many
-    /// loops it must wait for.
+    /// The number of event loops on the reporting node, or 0 in most reports. A loop sets it only in its last report
+    /// about the current state of its subscribers (see ``TraceOrder/explains``). A nonzero value tells the receiver
+    /// that this loop is done, and how many loops to wait for in total.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

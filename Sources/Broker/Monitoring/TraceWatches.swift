@@ -17,8 +17,8 @@ struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     private var users = KnownUsers()
-    /// For each trace that has asked whether the subscribers are reading: the number of clients for which the answer is
-    /// still unknown.
+    /// For each trace that wants the current state of the subscribers: how many clients are still being checked to see
+    /// whether they read from their connections.
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.
@@ -28,11 +28,12 @@ struct TraceWatches {
 
         let id: TraceID
         let subject: TraceSubject
-        /// When the trace began. Earlier messages are not traced, although clients may still receive them from the log.
+        /// When the trace began. Messages published before this time are not traced, even if a client reads them from
+        /// the log later.
         let startTime: WallTime
         var end: MonotonicTime
         var pace: TokenBucket
-        /// The number of messages that were not reported since the last report.
+        /// The number of messages that the rate limit has kept out of the trace since the last report.
         var leftOut: UInt64 = 0
 
         init(_ order: TraceOrder, at now: Now) {
@@ -50,7 +51,7 @@ struct TraceWatches {
     /// Whether any trace covers the messages of a topic.
     func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
 
-    /// When the next trace expires, unless a new ``TraceOrder`` renews it.
+    /// The earliest time at which a trace expires if no new ``TraceOrder`` renews it.
     private var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
     // MARK: Orders
@@ -102,8 +103,8 @@ struct TraceWatches {
 
     // MARK: Current state
 
-    /// Reports the current state of the subscribers, or of a user. The report says that a client receives messages only
-    /// after the client has answered a ping.
+    /// Reports the current state of a topic's subscribers, or of a user. A client that appears to be receiving messages
+    /// is pinged first, to check that it really reads them. Its state is reported when that check ends.
     private mutating func explain(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -278,8 +279,8 @@ struct TraceWatches {
     /// Sends the results of `checks` to the traces that asked for them. Each check tests whether a client is reading
     /// from its connection.
     ///
-    /// A trace may be waiting for several checks on this event loop. The report with the last of these results is
-    /// marked as complete.
+    /// A trace may be waiting for several checks on this event loop. When the last of them ends, the report to that
+    /// trace is marked as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -311,7 +312,7 @@ struct TraceWatches {
 
     // MARK: Messages
 
-    /// Reports messages that clients of this loop have published, and publishes that were refused.
+    /// Reports the result of each publish by this loop's clients: accepted or refused.
     mutating func trace(
         _ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ loop: LoopView, _ turn: inout Turn
     ) {
@@ -343,7 +344,7 @@ struct TraceWatches {
                         event.kind = .refused
                         event.reason = "it is a duplicate: a message with the same messageId was published before"
                     }
-                    // The data of a row is left out, because the row can have restricted readers.
+                    // Leave out the data of a table row, because a row may be readable by certain users only.
                     if draft.row == nil, draft.payload.count <= TraceEvent.dataLimit {
                         event.data = (draft.metadata?.contentType ?? .json).json(of: draft.payload)
                     }
@@ -353,7 +354,7 @@ struct TraceWatches {
         }
     }
 
-    /// Reports what will happen to a message on this loop, before it is delivered.
+    /// Reports whether this loop's subscribers will get a message. Call this before the message is delivered.
     mutating func trace(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ loop: LoopView, _ turn: inout Turn
     ) {

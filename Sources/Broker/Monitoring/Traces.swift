@@ -1,9 +1,9 @@
 import Model
 
-/// The traces that operators have started on this event loop's connections.
+/// The traces of the operators who are connected to this event loop.
 ///
-/// For each trace, the loop sends a ``TraceOrder`` to the loops of every node, and repeats it every two seconds. Those
-/// loops produce reports (see ``TraceWatches``), which this loop forwards to the operator.
+/// For each trace, this loop sends a ``TraceOrder`` to the loops of every node, and repeats the order every two
+/// seconds. Those loops send back reports (see ``TraceWatches``), and this loop forwards the reports to the operator.
 package struct Traces {
     /// The maximum number of traces that a loop collects.
     private static let limit = 10
@@ -78,8 +78,8 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator. If there
-    /// was nothing to report, sends an empty reply, so that the client knows that the trace is still active.
+    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator. If a trace
+    /// had nothing to report, the operator's client gets an empty reply as a keepalive.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -219,7 +219,7 @@ package struct Traces {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Every node reports the users of the unreachable node. Show only the first report.
+        // Every reachable node reports who was connected to the unreachable one. Show only the first report.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 

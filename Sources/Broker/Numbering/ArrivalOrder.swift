@@ -1,12 +1,12 @@
 import DequeModule
 import Model
 
-/// The order in which a topic's latest messages reached one node. Each node numbers the messages in this order, and a
-/// ``Bookmark`` holds such a number. If the node fails, other nodes use the order to convert its bookmarks to cursors,
-/// which are valid on every node.
+/// The order in which a topic's latest messages reached one node. Each node numbers the messages as they reach it, and
+/// a ``Bookmark`` holds such a number. If the node fails, other nodes use its order to convert its bookmarks to
+/// cursors. Unlike a number, a cursor is valid on every node.
 ///
-/// The order is a list of *steps*. Each step covers consecutive messages of one partition. So a topic with one
-/// publishing node needs only one step.
+/// The order is a list of *steps*. A step is a run of consecutive messages from one partition. If only one node
+/// publishes to a topic, there is one partition, so one step is enough.
 package struct ArrivalOrder: Equatable, Sendable {
     /// The latest offset that the node had in each partition before the first step.
     private var start: Cursor
@@ -21,8 +21,8 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether the position of this step in the order is uncertain. This happens if one of the node's reports was
-        /// lost. The next report shows which messages arrived in the meantime. But if they belong to several
+        /// Whether the position of this step in the order is uncertain. This can happen if one of the node's reports
+        /// was lost. The next report shows which messages the lost one covered. But if those messages belong to several
         /// partitions, it does not show in which order they arrived.
         let isUnordered: Bool
     }
@@ -37,8 +37,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends the order from a later report of the same node. Earlier reports may have been lost, so there can be a
-    /// gap before `later`.
+    /// Appends the order from a later report of the same node. If reports were lost in between, `later` may start
+    /// beyond the end of this order. Extra steps then fill the gap.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -55,8 +55,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // If consecutive steps have an unknown order, drop all of them together. Dropping only some could leave `start`
-        // at a combination of offsets that the node never had.
+        // Drop a run of `isUnordered` steps as a whole. Dropping only part of the run could leave `start` at a
+        // combination of offsets that the node never had.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)
@@ -66,8 +66,8 @@ package struct ArrivalOrder: Equatable, Sendable {
 
     /// Converts a message number to the cursor just after that message; nil if the number is too old.
     ///
-    /// If the arrival order is not fully known, the result can be an earlier cursor, but never a later one. The result
-    /// is exact if its ``Cursor/messageCount`` equals the number.
+    /// If the arrival order is not fully known, the result can be before the exact position, but never after it. The
+    /// result is exact if its ``Cursor/messageCount`` equals `number`.
     package func cursor(through number: UInt64) -> Cursor? {
         guard number >= start.messageCount else { return nil }
         guard number < end.messageCount else { return end }

@@ -3,16 +3,16 @@ import Model
 /// A request for a topic's stored messages, each with its number. A node numbers the messages in the order in which
 /// they reach it (see ``Bookmark``).
 ///
-/// After this request, the event loop also numbers the messages that it delivers to the topic's subscribers. Only
-/// streams on disk are numbered.
+/// The request has a lasting side effect: from then on, the event loop also attaches numbers to the new messages that
+/// it delivers to the topic's subscribers. The topic must be a stream that is stored on disk.
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start
     /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. If it is 0, the reply
     /// describes the start position and contains no messages.
     package var limit: Int
-    /// Whether to return the messages before the start position, rather than those after it. They are still in
-    /// ascending order.
+    /// Whether to return the messages before the start position, rather than those after it. Either way, the reply
+    /// lists the messages in ascending order.
     package var isBackward: Bool
 
     package enum Start: Sendable {

@@ -1,7 +1,7 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives a topic's messages. It does so only for topics whose
-/// messages are numbered for ``Bookmark``s.
+/// Tells the other nodes in which order this loop receives a topic's messages. This applies only to numbered topics, in
+/// which clients use ``Bookmark``s.
 struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
@@ -10,8 +10,9 @@ struct OrderReports {
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports to the other nodes. It is short because of failover: if this node fails,
-    /// its clients resume on other nodes, and may get duplicates of the messages that were not reported yet.
+    /// The minimum time between two reports to the other nodes. It is short to limit duplicates after a failover. If
+    /// this node fails, its clients resume on other nodes, and may again receive any message that this node had not yet
+    /// reported.
     private static let pause = Duration.milliseconds(5)
     /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
     static let renewalInterval = Duration.seconds(300)
@@ -31,8 +32,8 @@ struct OrderReports {
         unsent[topic.name]?.order.append(partition, through: offset)
     }
 
-    /// Schedules another report for each recently reported topic that still has subscribers, so that peers do not
-    /// forget its order.
+    /// Schedules another report for each recently reported topic that still has subscribers. Without it, peers would
+    /// forget the topic's arrival order.
     mutating func renew(_ turn: inout Turn) {
         guard !reported.isEmpty else { return }
         renewals.formUnion(reported)
@@ -40,7 +41,8 @@ struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the waiting reports. Also repeats the reports of at most `limit` topics, so that peers do not forget them.
+    /// Sends the waiting reports. Also repeats the reports of at most `limit` topics, so that peers do not forget the
+    /// arrival order of those topics.
     mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -58,8 +60,8 @@ struct OrderReports {
     }
 }
 
-/// The ``ArrivalOrder``s that other nodes have reported: the order in which each node received a topic's messages. The
-/// first event loop of each node keeps them.
+/// Stores the ``ArrivalOrder``s that other nodes have reported. Each one says in which order a node received a topic's
+/// messages. Only a node's first event loop stores these reports.
 ///
 /// The orders are kept in two tables, `newer` and `older`. New reports go into `newer`. When `newer` is full or too
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is

@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry belongs to a holder, such as a connection. If a connection logs in as a different user, its entries still
-/// count for the old user at first. They all move to the new user when the connection adds another entry.
+/// Each entry belongs to a holder, such as a connection. If a connection logs in as a different user, its entries count
+/// for the old user until the connection adds another entry. From then on, all of them count for the new user.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]

@@ -1,13 +1,13 @@
 import Model
 
 /// Counts each topic's subscriptions across the cluster. Only subscriptions with the option `counted` are included.
-/// This type also notifies the connections of this event loop that observe a topic's count or its users. See
-/// ``OccupancyOptions``.
+/// This type also sends updates to this event loop's connections if they observe a topic's count or a topic's users.
+/// See ``OccupancyOptions``.
 ///
-/// Each loop announces its count for a topic as one presence entry, no matter how many of its connections subscribe.
+/// To share its count for a topic, a loop announces a single presence entry, however many subscribers it has.
 package struct Occupancy {
-    /// The maximum number of subscriber counts on a node. Each event loop announces one count per topic. A subscription
-    /// that would exceed this limit is refused.
+    /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
+    /// per topic. A subscription that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
     /// The maximum number of topics whose subscriber counts one connection can watch. Further topics are ignored.
     package static let watchLimit = 100
@@ -29,7 +29,7 @@ package struct Occupancy {
     /// The topics whose subscriber count is waiting for the rate limit. Each of them has observers.
     private var unreported: PacedQueue<TopicName>
     private var userObservers: [TopicName: ConnectionList] = [:]
-    /// The connections to notify when a topic's subscriber count changes from 0 or to 0.
+    /// The connections to notify when a topic gets its first subscriber or loses its last one.
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
@@ -63,8 +63,8 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // A subscription with `observesUsers` can belong to a topic member, and members are announced at once. So
-        // announce the count at once too: clients must see the topic as occupied before its first member joins.
+        // With `observesUsers`, the subscriber may also be joining the topic as a member. A join is announced at once,
+        // so announce the count at once too. Clients must see the topic as occupied before they see the first join.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
@@ -122,8 +122,8 @@ package struct Occupancy {
         }
     }
 
-    /// Sends a topic's count to its observers. Above the rate limit, the topic waits, and the observers get only its
-    /// latest count.
+    /// Sends a topic's count to its observers. If the rate limit is exceeded, the topic is queued instead. When its
+    /// turn comes, the observers get the count as it is at that time.
     package mutating func reportCount(of name: TopicName, _ turn: inout Turn) {
         if delayed.remove(name) != nil { turn.cancel(.subscriberCount(name)) }
         if countObservers[name] != nil, unreported.admit(name, &turn) { sendCount(of: name, &turn) }

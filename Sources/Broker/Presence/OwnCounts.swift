@@ -2,14 +2,15 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// Above the rate, topics wait in a queue, and only the latest count of each is announced. If a topic gets its first
-/// subscribers and loses all of them while it waits, it leaves the queue without an announcement. So the queue is
-/// bounded: each topic in it has subscribers, or has a count that was announced earlier.
+/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. Suppose that a
+/// topic gets its first subscribers and then loses all of them before its turn comes. Such a topic leaves the queue
+/// without an announcement. This bounds the queue: every queued topic either has subscribers now, or has a previously
+/// announced count that needs updating.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]
     private var waiting: PacedQueue<TopicName>
-    /// The waiting topics for which the other nodes have no count from this loop.
+    /// The queued topics that are new to the other nodes: those nodes hold no count for them from this loop.
     private var unannounced: Set<TopicName> = []
 
     init(_ work: PacedWork, at location: ShardLocation) {

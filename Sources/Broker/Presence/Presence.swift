@@ -1,11 +1,11 @@
 import Model
 
 /// Tracks which of an event loop's connections are present or typing in a topic, and which connections observe these
-/// events. Its ``Occupancy`` does the same for subscriptions that are only counted.
+/// events. Subscriptions that only add to a topic's subscriber count are tracked by ``Occupancy``.
 ///
-/// A topic member is a connection that has subscribed with presence. The loop does not notify observers about its own
-/// members directly. It announces each change to all loops, including itself, and notifies the observers when it
-/// receives the announcement. In this way, all loops see the events in the same order.
+/// A topic member is a connection that has subscribed with presence. When a member joins, leaves or changes, its loop
+/// does not notify the observers directly. The loop announces the change to all loops, including itself. Each loop
+/// notifies its observers when the announcement arrives. In this way, all loops see the events in the same order.
 package struct Presence {
     /// How often a connection can start typing. Each start and each stop goes to all observers.
     private static let typingRate = (burst: 50, perSecond: 10)
@@ -17,8 +17,8 @@ package struct Presence {
     private(set) var counts = AnnouncementCounts<ConnectionID>()
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
-    /// The member counts that are waiting to be sent. In a topic with many members, clients get this count instead of
-    /// an event for each join and leave.
+    /// The member counts that are waiting to be sent. In a topic with many members, clients get the number of members
+    /// instead of an event for each join and leave.
     private var owedCounts: [TopicName: Int] = [:]
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
@@ -29,9 +29,9 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
-    /// The departures of members that are not announced yet. Whenever a member joins, one waiting departure is
-    /// announced at once. So the number of entries that this loop has announced never exceeds the highest number of
-    /// members that it has had.
+    /// The members that have left, but whose departure is not announced yet. Other loops still list these members.
+    /// Whenever a member joins, one waiting departure is announced at once to make up for the new entry. So other loops
+    /// never list more of this loop's members than it had at its peak.
     private var departures: PacedQueue<PresenceKey>
     private var occupancy: Occupancy
 
@@ -53,7 +53,7 @@ package struct Presence {
 
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
-    /// - Parameter announced: the number of presence entries that count towards this event loop's limit.
+    /// - Parameter announced: how many presence entries this event loop already uses out of its limit.
     package func refusal(
         of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
@@ -83,7 +83,8 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // If the connection has just left this topic, announce that departure before the new join.
+        // If this connection's departure from the topic is still waiting, announce it before the new join. Otherwise,
+        // announce the oldest waiting departure (see `departures`).
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -149,8 +150,8 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Applies the rate limit when a connection logs in as another user. For every topic in which the connection is
-    /// present, this counts as one presence change. Returns false if a limit is reached.
+    /// Applies the rate limit when a connection logs in as another user. The login counts as one presence change in
+    /// each topic where the connection is a member. Returns false if a limit is reached.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         let names = members[participant.connection]?.keys.sorted() ?? []
         return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
@@ -166,8 +167,8 @@ package struct Presence {
         }
     }
 
-    /// Tells the observers that a topic member on any node has joined, left or changed its state. In a large topic, the
-    /// observers only get the new number of members, after a delay.
+    /// Tells the observers that a topic member on any node has joined, left or changed its state. In a topic with many
+    /// members, the observers instead get just the new number of members, after a delay.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         notifyObservers(of: event, &turn)
         occupancy.memberChanged(event, &turn)
@@ -196,10 +197,10 @@ package struct Presence {
 
     // MARK: Subscriptions that other clients can see
 
-    /// Checks the limits for a subscription that other clients can see, just before it becomes live. Returns nil if the
-    /// subscription is allowed.
+    /// Checks the limits for a subscription that other clients can see. Call it just before the subscription becomes
+    /// live. Returns nil if the subscription is allowed.
     ///
-    /// - Parameter announced: the number of presence entries that count towards this event loop's limit.
+    /// - Parameter announced: how many presence entries this event loop already uses out of its limit.
     func joinRefusal(
         _ task: SubscribeTask, in name: TopicName, of session: Session, announced: Int, at now: MonotonicTime
     ) -> Refusal? {

@@ -2,10 +2,12 @@ import Model
 
 /// Limits how often a client changes its presence, because each change goes to all observers on all nodes.
 ///
-/// Three actions count as a change: leaving a topic, replacing a state, and switching to another user. Joining a topic
-/// and closing the connection do not count, so that many connections of one user can reconnect at the same time.
+/// Three actions count as a change: leaving a topic, replacing the presence state, and logging in as another user.
+/// Joining a topic and closing the connection do not count, so that many connections of one user can reconnect at the
+/// same time.
 ///
-/// While a client is at a limit, it can still leave topics, but it cannot join any.
+/// A client that has reached a limit can still leave topics. But its joins are refused, even though joins are not
+/// counted.
 struct PresenceRates {
     /// The maximum number of changes per second that a client makes in one topic.
     private static let topicLimit = 100
@@ -16,7 +18,7 @@ struct PresenceRates {
     private var counts: [Client: Counts] = [:]
     private var secondEnds = MonotonicTime.zero
 
-    /// All connections of a user count together. Otherwise, reconnecting would reset the limits.
+    /// Whom the limits apply to. All connections of a user share the limits, so that reconnecting does not reset them.
     private enum Client: Hashable {
         case user(String)
         case anonymous(session: String)

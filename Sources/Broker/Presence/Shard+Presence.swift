@@ -65,7 +65,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Starts a queued request for a presence list. The permission may have changed while the request waited.
+    /// Starts a queued request for a presence list. Checks the read permission again, because it may have changed while
+    /// the request waited.
     func readPresence(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

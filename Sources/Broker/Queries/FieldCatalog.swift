@@ -4,16 +4,17 @@ import JSON
 package struct FieldCatalog: Sendable {
     /// The maximum number of fields that `*` expands to.
     package static let fieldLimit = 500
-    /// The maximum depth at which fields are searched. Deeper values are treated as part of their parent.
+    /// The maximum nesting depth at which the catalog looks for fields. An object or array at this depth counts as a
+    /// single field.
     private static let depthLimit = 8
-    /// The maximum number of paths in the catalog. Beyond this limit, the catalog is incomplete, so queries may also
-    /// use names that it does not contain.
+    /// The maximum number of paths in the catalog. If the messages have more, the catalog is incomplete, and queries
+    /// are allowed to use names that are not in the catalog.
     private static let nodeLimit = 4_000
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The limit is also low enough that `streamSafe`, which splits very long runs of combining marks, never alters a
-    /// key. So the stored keys are identical to the keys in the messages.
+    /// The limit also guarantees that the stored keys are identical to the keys in the messages. `streamSafe` inserts a
+    /// character into very long runs of combining marks, but it leaves text of this size unchanged.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -25,8 +26,8 @@ package struct FieldCatalog: Sendable {
         var members: [String: Int] = [:]
         /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
-        /// How many dot-separated parts the object's keys have. For example, the keys `a` and `b.c` give the set {1,
-        /// 2}.
+        /// The distinct numbers of dot-separated parts in the object's keys. For example, `a` has one part and `b.c`
+        /// has two, so an object with these keys has the set {1, 2}.
         var levelCounts: Set<Int> = []
         /// If the value was an array: the index of the one `Node` that describes all of its elements.
         var elements: Int?
@@ -41,7 +42,8 @@ package struct FieldCatalog: Sendable {
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 
-    /// The common type of a field's values. SQL compares numbers with numbers and texts with texts.
+    /// The type that all values of a field share. It matters because SQL compares numbers with numbers and text with
+    /// text.
     package enum ValueType: Sendable {
         /// Numbers and booleans. SQL treats booleans as 1 and 0.
         case number
@@ -61,7 +63,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private var nodes = [Node(steps: [], isInArray: false)]
-    /// The fields that `*` expands to, in order of discovery. A nested object is represented by its fields.
+    /// The fields that `*` expands to, in order of discovery. For a nested object `a`, the list has its fields, such as
+    /// `a.b`, rather than `a` itself.
     package private(set) var fields: [FieldPath] = []
     /// The number of messages that were read.
     package private(set) var count = 0
@@ -111,7 +114,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
-        // An overlong key cannot be in the catalog. Do not hash it: that is slow if it is full of combining marks.
+        // A key longer than `pathLimit` cannot be in the catalog, so skip the lookup. Hashing a long key is slow if the
+        // key is full of combining marks.
         if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
         nodes[fieldIndex].members[key] = member
@@ -191,8 +195,8 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A key can contain dots, so several steps of the path may form one key. Try only the numbers of steps that
-            // occur in this object's keys (`levelCounts`), so that long names cost no extra work.
+            // A key can contain dots, so the steps `a` and `b` may stand for one key, `a.b`. `levelCounts` says how
+            // many parts this object's keys have. Join only that many steps, so that long names cost no extra work.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {
@@ -232,7 +236,7 @@ package struct FieldCatalog: Sendable {
     /// The top-level keys of the messages.
     package var keys: Set<String> { Set(nodes[0].members.keys) }
 
-    /// The names of all fields, including objects, for suggestions.
+    /// The names of all fields, including those that hold objects. They are used to suggest names to the user.
     package var names: [String] {
         nodes.dropFirst().filter { !$0.isInArray }.map { FieldPath($0.steps).name }
     }

@@ -3,8 +3,8 @@ import Model
 
 /// An SQL query over topics. Each topic is a table.
 ///
-/// The answer is one or more ``Reply/rows(_:)`` with the same reference. The last reply has an `end`. If the query
-/// fails, the last reply is a refusal instead, even if some rows were already sent.
+/// The result arrives in chunks: one or more ``Reply/rows(_:)``, all with the same reference. The last chunk has an
+/// `end`. If the query fails, the last reply is a refusal instead, even if some rows were already sent.
 ///
 /// The next chunk is only produced when the connection has room for it. If a client stops reading, the result does not
 /// pile up in the node's memory. ``Command/cancelQuery(_:)`` ends the query early.
@@ -19,11 +19,11 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Applies to a live query with grouping, sorting or a limit. If true, the query runs again as new messages arrive.
-    /// If false, it ends after its first result.
+    /// Whether a live query with grouping, sorting or a limit runs again as new messages arrive. If false, such a query
+    /// ends after its first result.
     package var repeatsAggregates = true
-    /// The interval at which a chunk is sent to report progress, even if there are no new rows. The default is nil,
-    /// which sends no such chunks.
+    /// How often the query sends a chunk to report its progress, even without new rows. With nil, the default, the
+    /// query sends no progress chunks.
     package var pulse: Duration?
     /// If set, the query reads only this many of the newest messages of each topic. By default, it reads all messages.
     package var newest: Int?
@@ -32,14 +32,14 @@ package struct Query: Sendable {
     /// The approximate size of a chunk's values in bytes; default 64 KiB.
     package var chunkBytes: Int
 
-    /// What `*` contains, and how columns without an alias are named.
+    /// Selects what `*` expands to, and how columns without an alias get their names.
     package enum Columns: Sendable {
         /// `*` contains the fields found in the newest 1,000 messages of the topic. Columns have the names that SQLite
         /// gives them.
         case fields
-        /// `*` contains the message itself, as `_key` and `_value`. Columns are named after the last part of their
-        /// path, or after their function. Rows that come from one message have a ``QueryRow/origin``. Partitions are
-        /// shown as numbers.
+        /// `*` expands to two columns, `_key` and `_value`, which hold the whole message. Other columns are named after
+        /// the last part of their path (`b` for `a.b`), or after the function that they call. A row that comes from a
+        /// single message has a ``QueryRow/origin``. Partitions are shown as numbers.
         case messages
     }
 
@@ -111,7 +111,7 @@ package struct QueryLimits: Sendable, Equatable {
     package var rows: Int?
     /// The maximum total size of the messages that the query reads.
     package var bytes: Int?
-    /// How long a live query waits for new messages.
+    /// How long a live query may go without new messages before it ends.
     package var idle: Duration?
 
     package init(time: Duration? = nil, rows: Int? = nil, bytes: Int? = nil, idle: Duration? = nil) {
@@ -131,7 +131,7 @@ package struct QueryTask: Sendable {
     package let topics: [TopicDefinition]
     /// The principal whose permissions determine which rows the query sees; nil if all rows are readable.
     package let viewer: Principal?
-    /// The user whose query limit applies; empty for an anonymous user.
+    /// The user whose limit this query counts against; empty for an anonymous user.
     package let user: String
     package let connection: ConnectionID
 

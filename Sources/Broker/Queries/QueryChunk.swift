@@ -26,17 +26,19 @@ package struct QueryChunk: Sendable {
 /// One column of a result.
 package struct QueryColumn: Sendable, Equatable {
     package let name: String
-    /// The special meaning of the column, for protocols that show it differently.
+    /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
+    /// differently.
     package let role: Role
-    /// The field names that earlier columns already use. Only columns that hold a whole message contribute names. When
-    /// a row is flattened into one object, a field of this column must be renamed if its name is in this set.
+    /// The top-level field names of the whole messages in earlier columns, as in a `SELECT *` over a join. They prevent
+    /// name clashes when a row is flattened into one object: a field of this column is renamed if its name is in this
+    /// set.
     ///
-    /// The names are in UTF-8, because hashing a `String` full of combining marks is slow.
+    /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
     package let taken: Set<[UInt8]>
 
     package enum Role: Sendable {
         case plain
-        /// The message's key, or the message itself, as selected by `*`.
+        /// The columns that `*` produces: `key` holds a message's key, and `message` holds the message itself.
         case key
         case message
     }
@@ -89,7 +91,7 @@ package struct QueryFigures: Sendable, Equatable {
     /// The query's id, a random UUID (RFC 9562).
     package var id = ""
     package var started = WallTime(milliseconds: 0)
-    /// The limits that apply to the query, from the client or from the node.
+    /// The limits that apply to the query. Each one was set by the client or by the node.
     package var limits = QueryLimits()
     /// What was read from each topic, in the order in which the query names them.
     package var sources: [Source] = []
@@ -102,7 +104,8 @@ package struct QueryFigures: Sendable, Equatable {
         package var bytes: UInt64 = 0
         /// The number of messages that are not valid JSON.
         package var unreadable: UInt64 = 0
-        /// The number of messages in the topic; 0 for a table that may have rows which are hidden from the user.
+        /// The number of messages in the topic. It is reported as 0 if the count might include table rows that the user
+        /// may not see.
         package var total: UInt64 = 0
 
         package init(topic: TopicName) {
@@ -120,8 +123,8 @@ package struct QueryFigures: Sendable, Equatable {
 package enum QueryEnd: Sendable, Equatable {
     /// All rows were sent.
     case complete
-    /// The query reached a limit. The rows so far are correct, but there may be more. Each protocol reports this in its
-    /// own way.
+    /// The query reached a limit. The rows sent so far are correct, but the result may be incomplete. Each protocol has
+    /// its own way to tell the client about this.
     case limit(QueryLimit)
     /// The client cancelled the query.
     case cancelled

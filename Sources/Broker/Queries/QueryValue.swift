@@ -48,8 +48,8 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
-    /// The approximate memory use in bytes. Even an empty value counts, so a limit on bytes also limits the number of
-    /// values.
+    /// The approximate memory use in bytes. Even an empty value has a nonzero size, so a limit on bytes also limits the
+    /// number of values.
     package var size: Int {
         switch self {
         case .null, .bool, .integer, .real: Self.smallestSize

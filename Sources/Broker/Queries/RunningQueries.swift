@@ -76,7 +76,7 @@ package struct RunningQueries {
         clients[connection]?.running.filter { running[$0]?.reference.id == name } ?? []
     }
 
-    /// Resumes the queries of a connection that has room again.
+    /// Resumes a connection's paused queries when the connection has room for more output.
     package mutating func drained(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !running.isEmpty else { return }
         for id in clients[connection]?.running ?? [] where running[id]!.isPaused {
@@ -106,7 +106,8 @@ package struct RunningQuery {
     package let connection: ConnectionID
     package let reference: RequestReference
     package let topics: [TopicDefinition]
-    /// The principal whose rows the query reads; nil if it reads everything, because an admin has started it.
+    /// The principal whose permissions determine which rows the query sees. It is nil if an admin started the query,
+    /// because an admin sees all rows.
     let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false

@@ -1,8 +1,8 @@
-/// Checks the formats of `printf()` and `format()`.
+/// Checks the format strings of the SQL functions `printf()` and `format()`.
 ///
 /// For `%.900000000c`, SQLite repeats a character 900 million times. This work cannot be interrupted, and SQLite's
-/// length limit does not stop it. So `%c` with a precision is refused. To make this check possible, the format must be
-/// a string literal.
+/// length limit does not stop it. So `%c` with a precision is refused. A format that is not a string literal is refused
+/// too, because it cannot be checked.
 enum SQLFormats {
     private static let functions: Set<String> = ["PRINTF", "FORMAT"]
     /// The characters that can appear between `%` and the conversion letter.
@@ -14,7 +14,8 @@ enum SQLFormats {
             let call = tokens[index...].prefix(4).dropFirst()
             guard call.count == 3, call[index + 1].isSign("("), !call[index + 2].isSign(")") else { continue }
             let (format, next) = (call[index + 2], call[index + 3])
-            // The token of a blob literal (x'…') also starts at a quote, so check for an x before it.
+            // A blob literal (x'…') looks like a string here, because its token also starts at the quote. Only the x
+            // before the quote tells them apart.
             let isText =
                 format.kind == .literal && sql[format.range.lowerBound] == UInt8(ascii: "'")
                 && sql[format.range.lowerBound - 1] | 0x20 != UInt8(ascii: "x")

@@ -43,8 +43,8 @@ extension SQLParser {
                 mayBeOther: qualifier == nil && (hasOthers[mention.scope] || isAlias(path, from: mention.scope)))
             if !owners.isEmpty, seen.insert(reference).inserted { references.append(reference) }
         }
-        // The expansion of `_meta.*` inserts fields with edits whose ranges are empty. Sort by the end of the range
-        // too, so that these edits come before the edit of a name that starts at the same byte.
+        // The expansion of `_meta.*` inserts fields, and each insertion is an edit with an empty range. Another edit
+        // can start at the same byte. Sort by the end of the range too, so that the insertions come first.
         edits.sort { ($0.range.lowerBound, $0.range.upperBound) < ($1.range.lowerBound, $1.range.upperBound) }
         return (found, references, edits)
     }
@@ -77,8 +77,8 @@ extension SQLParser {
         return visible
     }
 
-    /// For each `SELECT`, whether it can use data that does not come directly from a topic, such as a subquery. The
-    /// `FROM` clauses of the enclosing `SELECT`s are checked too.
+    /// For each `SELECT`, whether it can read from a source that is not a topic, such as a subquery. That source may be
+    /// in its own `FROM` clause or in that of an enclosing `SELECT`.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {
@@ -109,7 +109,7 @@ extension SQLParser {
     }
 
     /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` refers to a column alias. If the same `SELECT` also uses
-    /// the name as a field, it counts as a field.
+    /// the name outside these clauses, the name refers to a field instead.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

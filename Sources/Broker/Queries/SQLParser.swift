@@ -8,7 +8,7 @@ struct SQLParser {
         case start, with, select, from, join, using, filter, group, order, limit
     }
 
-    /// One `SELECT`, with its names and the `SELECT` that encloses it.
+    /// One `SELECT`. It records the column aliases that it defines, and which `SELECT` encloses it.
     struct Scope {
         let parent: Int?
         var aliases: Set<String> = []
@@ -17,11 +17,11 @@ struct SQLParser {
         var hasOtherSources = false
     }
 
-    /// An open pair of parentheses.
+    /// The parser's state inside a pair of parentheses that is not closed yet.
     struct Frame {
         var scope: Int
         var clause: Clause
-        /// Whether this is part of an expression. There are no aliases inside expressions.
+        /// Whether the parentheses are part of an expression. An expression cannot define aliases.
         var isInner = false
         var expectsTable = false
         var mayHaveAlias = false
@@ -145,7 +145,7 @@ struct SQLParser {
         inner.isInner = true
         if let next = token(), ["SELECT", "WITH", "VALUES"].contains(next.keyword) {
             if frame.clause == .from { scopes[frame.scope].hasOtherSources = true }
-            // Subqueries in a `FROM` or a `WITH` cannot refer to sibling tables.
+            // A subquery in a `FROM` or a `WITH` cannot use the columns of the `SELECT` that directly contains it.
             let parent: Int? =
                 switch frame.clause {
                 case .with: nil
@@ -267,7 +267,7 @@ struct SQLParser {
         }
     }
 
-    /// Whether the name that begins at `start` is a complete result column, apart from its alias.
+    /// Whether the name that begins at `start` makes up a whole result column, as in `SELECT a` or `SELECT a AS b`.
     private func isWholeColumn(from start: Int) -> Bool {
         let before = start > 0 ? tokens[start - 1] : nil
         let isFirst = before.map { $0.isSign(",") || ["SELECT", "ALL", "DISTINCT"].contains($0.keyword) } ?? false

@@ -1,6 +1,7 @@
 /// A parsed `SELECT`: the topics that it reads, and the fields that it uses.
 ///
-/// SQLite must be told the columns of each table in advance, so this type resolves the names first.
+/// SQLite must be told the columns of each table before it runs a query. So this type first works out which fields the
+/// query uses, and which tables they can belong to.
 ///
 /// A path with dots needs quotes, which ``text(adding:)`` adds. Without them, SQLite would read `Position.Latitude` as
 /// the column `Latitude` of a table `Position`.
@@ -17,14 +18,14 @@ package struct SQLStatement: Sendable {
     /// A field in an expression.
     package struct Reference: Sendable, Hashable {
         /// The tables that the field can belong to, as indexes in ``tables``. If the field is written with a table name
-        /// (`t.a`), this is only that table. Otherwise, it is all tables of this `SELECT` and of the enclosing
-        /// `SELECT`s.
+        /// (`t.a`), the list has only that table. Otherwise, it has all tables of the field's `SELECT` and of the
+        /// enclosing `SELECT`s.
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String
         /// Whether the field must exist in every table in ``tables``, like a field in `JOIN … USING`.
         package let isShared: Bool
-        /// Whether the name can also be something else: an alias of a column, or a column of a subquery.
+        /// Whether the name might refer to a column alias or to a column of a subquery, rather than to a field.
         package let mayBeOther: Bool
     }
 
@@ -37,8 +38,8 @@ package struct SQLStatement: Sendable {
     package let isNatural: Bool
     /// Whether several `SELECT`s are combined, for example with `UNION`.
     package let isCompound: Bool
-    /// Whether there is only one `SELECT` with one table, without grouping or `DISTINCT`. If it also has no aggregates,
-    /// each row comes from exactly one message.
+    /// Whether the statement is a single `SELECT` from one table, without grouping or `DISTINCT`. If such a statement
+    /// also has no aggregates, each result row comes from exactly one message.
     package let isSimple: Bool
     /// The parts of the text to replace, in order.
     let edits: [(range: Range<Int>, text: String)]
@@ -50,8 +51,9 @@ package struct SQLStatement: Sendable {
     /// select them by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// The internal column name for `_key` or `_value` when a query selects it next to `*`, as in `SELECT *, _key`. It
-    /// tells the explicit column apart from the one that `*` produces.
+    /// Returns the internal column name for `_key` or `_value` when a query selects it in addition to `*`. For example,
+    /// `SELECT *, _key` has the key twice, and this name distinguishes the explicit `_key` from the one that `*`
+    /// produces.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.

@@ -15,7 +15,7 @@ struct SQLToken {
     let kind: Kind
     /// The position in the UTF-8 text.
     let range: Range<Int>
-    /// The name of an identifier without its quotes, or a word as written; empty for other tokens.
+    /// For a quoted identifier, the text between the quotes. For a word, the word as written. Empty for other tokens.
     let name: String
 
     /// Whether the identifier is in `[…]`. Directly after a field, as in `tags[1]`, the brackets hold an array index.
@@ -23,7 +23,7 @@ struct SQLToken {
 
     func isSign(_ sign: Unicode.Scalar) -> Bool { kind == .sign(UInt8(ascii: sign)) }
 
-    /// The word in upper case if it can be a keyword; empty for other tokens.
+    /// If the token is a word that matches a keyword, that keyword in upper case. Otherwise empty.
     let keyword: String
 
     init(kind: Kind, range: Range<Int>, name: String = "", isInBrackets: Bool = false) {
@@ -54,7 +54,7 @@ struct SQLScanner {
     private var position = 0
     private(set) var tokens: [SQLToken] = []
 
-    /// - Throws: an error if a quote is not closed, or if SQLite would split the text in another way.
+    /// - Throws: an error if a quote is not closed, or if this scanner and SQLite would split the text differently.
     static func tokens(of text: [UInt8]) throws(SQLError) -> [SQLToken] {
         // SQLite ignores everything after a zero byte, even inside a quote or a comment.
         if let position = text.firstIndex(of: 0) {

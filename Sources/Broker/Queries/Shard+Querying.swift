@@ -86,8 +86,8 @@ extension Shard {
         queries.answered(id, chunk: chunk.number, isCongested: sessions[sessionIndex].isCongested, &turn)
     }
 
-    /// Returns the reason why a session may get no more results of a query; nil if it may. While the query ran, a topic
-    /// may have been deleted, or the session may have lost rights.
+    /// Checks that the session may still receive the query's results. Returns nil if it may, and the refusal otherwise.
+    /// Since the query started, a topic may have been deleted, or the session may have lost rights.
     private func refusal(ofContinuing query: RunningQuery, _ sessionIndex: SessionIndex) -> Refusal? {
         if let gone = query.topics.first(where: { !isReadable($0, sessionIndex) }) {
             return .tableUnknown(gone.name.text)
@@ -95,13 +95,13 @@ extension Shard {
         let principal = sessions[sessionIndex].principal
         let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
         guard hidesMessages, !access.isAdmin(principal) else { return nil }
-        // The query still selects rows with the rights of the token that started it. So it may continue only if the
-        // session's current token can read all of those rows too.
+        // The session's token may have changed, but the query still selects the rows that the original token can read.
+        // The query may continue only if the current token can read all of those rows too.
         if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
 
-    /// Whether this generation of a topic still exists and the session may read it.
+    /// Whether the topic still exists with the same generation, and the session may read it.
     func isReadable(_ definition: TopicDefinition, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = topics.index(of: definition.name) else { return false }
         return topics[topic].definition.generation == definition.generation && readRefusal(sessionIndex, topic) == nil
@@ -153,7 +153,8 @@ extension Shard {
 }
 
 extension Principal {
-    /// Whether this principal may read every row that `other` may read, no matter which readers the row lists.
+    /// Whether this principal may read every row that `other` may read. This must hold for any list of readers that a
+    /// row could have.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

@@ -28,8 +28,7 @@ package struct ConnectionAddress: Hashable, Sendable {
     /// The number of the connection's event loop on its node.
     package let loop: Int
     package let connection: ConnectionID
-    /// The id of the connection's session. A connection's number can be reused by a later connection, but the session
-    /// id is unique.
+    /// The id of the connection's session. It is unique, unlike `connection`, which a later connection can reuse.
     package let session: String
 
     package init(node: NodeID, loop: Int, connection: ConnectionID, session: String) {

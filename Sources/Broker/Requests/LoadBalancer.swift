@@ -62,10 +62,11 @@ struct LoadBalancer<Member: Assignee> {
 
     private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.address.node) }
 
-    /// Changes a member. If its load changes, it is queued behind the other members with the same load.
+    /// Applies `change` to a member. If the member's load changes, the member moves to the end of the queue of members
+    /// with the new load.
     mutating func edit(_ session: String, _ change: (inout Member) -> Void) {
-        // Copy only these fields. A second reference to the member would force a copy of all its data when it is
-        // changed.
+        // Copy only these three fields. If `before` held the whole member, `change` would trigger a copy-on-write of
+        // all the member's data.
         guard let before = members[session].map({ (address: $0.address, load: $0.load, isResting: $0.isResting) })
         else {
             return

@@ -1,7 +1,7 @@
 import Model
 
-/// Messages or requests that a connection has received and must still answer. They are keyed by the number that the
-/// client sees.
+/// The messages or requests that a connection has received but not yet answered. Each item's key is the number that
+/// identifies it to the client.
 struct OpenItems<ID: Hashable> {
     struct Item {
         /// The id that the sender uses.
@@ -23,7 +23,7 @@ struct OpenItems<ID: Hashable> {
 
     func number(of id: ID) -> UInt64? { numbers[id] }
 
-    /// The numbers of the items of a topic, oldest first.
+    /// Returns the numbers of a topic's items, oldest first.
     func numbers(of topic: TopicName) -> [UInt64] { ofTopics[topic]?.sorted() ?? [] }
 
     mutating func insert(_ item: Item, as number: UInt64) {

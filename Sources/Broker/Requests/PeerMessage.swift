@@ -2,14 +2,14 @@ import Model
 
 /// A message from one event loop to another, on the same node or on a peer.
 ///
-/// Peer messages are not stored. Each one is delivered at most once. They arrive in order as long as both processes
-/// run.
+/// Peer messages are not stored. Each one is delivered at most once. They arrive in order unless the sending or
+/// receiving node restarts.
 package enum PeerMessage: Sendable {
     /// Sends a request to the connection that should answer it.
     case request(RoutedRequest)
     /// Sends one part of the answer. The last part may be empty.
     case reply(RequestID, payload: [UInt8], isLast: Bool, from: String)
-    /// Reports that the responder failed, with its reason.
+    /// Reports that the responder will not answer the request, or will not finish an answer that it has begun.
     case failed(RequestID, String, from: String)
     /// Reports that the session will not answer the request, or will send no further parts.
     case unanswered(RequestID, Reason, from: String)
@@ -17,7 +17,7 @@ package enum PeerMessage: Sendable {
     case withdrawn(RequestID, from: ConnectionID, session: String)
     /// Sends a message to one member of a queue group.
     case work(GroupDelivery)
-    /// Reports that a member acknowledged a message, or received a message that needs no acknowledgement.
+    /// Reports that a message could not be delivered to the chosen queue group member.
     case deliveryAcknowledged(DeliveryID, from: String)
     /// Reports that a member did not receive the message.
     case deliveryDeclined(DeliveryID, from: String)
@@ -31,7 +31,7 @@ package enum PeerMessage: Sendable {
     /// Asks every event loop of a node to count its clients.
     case census(RequestID)
     case counted(CensusReport)
-    /// Asks whether a node has the sender's changes to the registry.
+    /// Asks whether the receiving node has replicated the sender's registry changes.
     indirect case registryProbe(RegistryProbe)
     indirect case registryProgress(RegistryProgress)
     /// Reports which webhook events are done, so that no other node sends them. The values are the events'
@@ -44,7 +44,7 @@ package enum PeerMessage: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// Says in which cases an undeliverable message is returned to its sender.
+    /// Determines whether this message is returned to its sender if it cannot be delivered.
     package var returnPolicy: ReturnPolicy {
         switch self {
         // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
@@ -223,7 +223,7 @@ extension PeerMessage {
         return writer.bytes
     }
 
-    /// Decodes a peer message from a peer.
+    /// Decodes a message that was received from another node.
     package init(_ bytes: [UInt8]) throws(FormatError) {
         var reader = ByteReader(bytes)
         switch try reader.u8() {

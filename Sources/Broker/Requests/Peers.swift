@@ -2,9 +2,9 @@ import Model
 
 /// What an event loop knows about the other nodes.
 package struct Peers {
-    /// The id and current epoch of each live node.
+    /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
     package private(set) var runs: Set<Origin> = []
-    /// Living nodes that cannot be reached. Their clients get no requests or group messages.
+    /// Tracks the replication of records from ended runs. A run ends when a node's process stops or restarts.
     private(set) var unreachable = UnreachableNodes()
     /// The replication progress for the records that nodes wrote before they stopped or restarted.
     package private(set) var ended = EndedRuns()

@@ -1,8 +1,8 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// One user could use up a limit and block all other users. To prevent this, there is extra room for light users. For
-/// example, assume that a limit of 1,000 requests is reached. Every user can then still have 50 pending requests (5%),
-/// until the total is 2,000. The limit on bytes works in the same way.
+/// So that one user cannot block all others, users with few requests may exceed the limit. For example, assume that the
+/// loop has reached a limit of 1,000 requests. It still accepts requests from users who have fewer than 50 pending (5%
+/// of the limit), up to a total of 2,000 (twice the limit). The limit on bytes works in the same way.
 struct RequestQuota {
     private struct Usage {
         var count = 0

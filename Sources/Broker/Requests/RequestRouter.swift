@@ -9,8 +9,8 @@ import Model
 ///
 /// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
 package struct RequestRouter {
-    /// How many replies a slow connection may leave unread. A byte limit alone is not enough, because even a one-byte
-    /// reply needs a frame of hundreds of bytes.
+    /// The maximum number of replies that may be queued for a congested connection. A limit on payload bytes is not
+    /// enough, because even a one-byte payload needs a frame of hundreds of bytes.
     private static let unreadReplyLimit = 10_000
 
     private let settings: ShardSettings
@@ -29,7 +29,7 @@ package struct RequestRouter {
         /// The topics whose requests this client answers. The value is true once the subscription is active. Only then
         /// does the client receive requests.
         var registrations: [TopicName: Bool] = [:]
-        /// The numbers of the client's own pending requests.
+        /// The requests that the client has yet to answer. Each key is the `replyTo` number that the client received.
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
@@ -49,7 +49,7 @@ package struct RequestRouter {
 
     // MARK: Asking
 
-    /// Why a connection may not send another request; nil if it may.
+    /// Returns nil if the connection may send this request, and the refusal otherwise.
     package func refusal(of command: Command.Ask, from connection: ConnectionID, user: String) -> Refusal? {
         guard command.timeout > .zero, command.timeout <= settings.longestRequest else {
             return .invalidMessage(
@@ -77,9 +77,9 @@ package struct RequestRouter {
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
-        // No responder is known, but do not fail the request yet. A responder may have just subscribed, and its
-        // announcement may still be waiting in this loop's queue, because a loop reads its sockets first. So put a
-        // message at the end of that queue, and look for a responder again when that message arrives.
+        // No responder is known, but do not fail the request yet. A responder may have just subscribed. A loop reads
+        // its sockets before its message queue, so the responder's announcement may still be in that queue. The loop
+        // therefore sends a message to itself, and looks for a responder again when the message arrives.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }
@@ -152,8 +152,8 @@ package struct RequestRouter {
         fail(id.number, .responderFailed(request.topic, reason), &sessions, &turn)
     }
 
-    /// Handles a responder that will not answer a request, or will not complete the answer. If the request was never
-    /// delivered, it goes to another responder.
+    /// Handles a report that a responder will not answer a request, or will not finish its answer. If the responder
+    /// never received the request, the request goes to another responder.
     package mutating func unanswered(
         _ id: RequestID, _ reason: PeerMessage.Reason, from session: String, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
@@ -170,7 +170,7 @@ package struct RequestRouter {
         assign(id.number, avoiding: peers, &sessions, &turn)
     }
 
-    /// Handles a request that did not reach its responder. Another responder gets it.
+    /// Handles a request that did not reach its responder, by trying another responder.
     package mutating func lost(
         _ peerMessage: RoutedRequest, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
@@ -193,7 +193,7 @@ package struct RequestRouter {
         }
     }
 
-    /// Updates the responders of a topic after a responder joined, changed or left, on any node.
+    /// Updates a topic's pool of responders after a responder on any node has joined, changed or left.
     package mutating func responderChanged(_ event: PresenceEvent, _ sessions: inout Sessions, _ turn: inout Turn) {
         let (topic, session) = (event.key.scope.topic, event.key.connection)
         switch event.what {
@@ -312,7 +312,7 @@ package struct RequestRouter {
         clients[participant.connection]!.registrations[name] = true
     }
 
-    /// Removes a connection as a responder for a topic. The requests that it has not answered fail.
+    /// Unregisters a connection as a responder for a topic, and fails the topic's requests that it has not answered.
     package mutating func unregisterResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
         let (connection, session) = (participant.connection, participant.session)
         guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }
@@ -387,7 +387,7 @@ package struct RequestRouter {
         return id.origin.node == location.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 
-    /// Handles a request that was cancelled by the requester's side. The responder can no longer answer it.
+    /// Handles a request that the requester's event loop has cancelled. From now on, the responder cannot answer it.
     package mutating func withdrawn(
         _ id: RequestID, from connection: ConnectionID, session: String, _ sessions: Sessions, _ turn: inout Turn
     ) {
@@ -397,8 +397,8 @@ package struct RequestRouter {
         endOpen(number, of: connection, &turn)
     }
 
-    /// Handles a reply that did not reach the requester. The responder can send no further parts, because the answer
-    /// would have a gap. The requester gets a timeout error.
+    /// Handles a part of an answer that did not reach the requester. Further parts would leave a gap in the answer, so
+    /// the responder may not send them. The request then times out.
     package mutating func replyLost(_ id: RequestID, from session: String, _ sessions: Sessions, _ turn: inout Turn) {
         for connection in clients.keys.sorted() {
             withdrawn(id, from: connection, session: session, sessions, &turn)

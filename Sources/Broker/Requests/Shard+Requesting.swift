@@ -8,8 +8,8 @@ extension Shard {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
-                // Every user may learn that no service translates questions into SQL, so that the SQLatte protocol can
-                // report this to its clients.
+                // If the translation topic is missing, no service translates questions into SQL. Reveal this to every
+                // user, so that the SQLatte protocol can report it to its clients.
                 if command.topic == .translations { throw .topicUnknown(command.topic) }
                 throw refusalOfMissing(command.topic, .write, for: principal)
             }
@@ -33,10 +33,10 @@ extension Shard {
         return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// The number of presence entries to compare with this loop's limit when `user` wants to add an entry.
+    /// Returns the count to check against this loop's limit on presence entries, before `user` adds an entry.
     ///
-    /// Topic members, responders and group members each have an entry. A user with few entries may exceed the limit, so
-    /// that other users cannot lock that user out. For such a user, the result is lower than the real number.
+    /// Topic members, responders and group members each have an entry. If `user` has few entries, the result is lower
+    /// than the real count. This lets the user add an entry even if other users have used up the limit.
     func announcedCount(for user: String) -> Int {
         let total =
             presence.announcedCount + requests.announcedCount + memberships.counts.total + consumers.groups.counts.total
@@ -104,8 +104,8 @@ extension Shard {
         }
     }
 
-    /// Called when a message to another event loop could not be delivered. Unblocks any operation that depends on the
-    /// message.
+    /// Called when a message to another event loop could not be delivered. Lets the operation that was waiting for the
+    /// message retry or end.
     package func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -41,8 +41,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the `$retained` row for a message that has the ``marker`` header. The row needs one extra header for the
-    /// message's content. The marker is dropped, so the number of headers stays within its limit.
+    /// Builds the `$retained` row for a message that has the ``marker`` header. The row replaces the marker with a
+    /// header that holds the message's content. It therefore has no more headers than the message.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)
@@ -76,7 +76,7 @@ package struct RetainedPage: Sendable {
     package var next: TopicName?
 }
 
-/// The progress of a ``Command/retained(_:after:)``. It reads one row at a time.
+/// The progress of a ``Command/retained(_:after:)`` command, which reads the rows of `$retained` one at a time.
 struct RetainedLookup {
     /// The maximum number of topics that one page checks.
     static let topicLimit = 256

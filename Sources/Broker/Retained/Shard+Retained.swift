@@ -1,19 +1,19 @@
 import Model
 
 extension Shard {
-    /// Stores a message as its topic's retained message, if it has ``RetainedMessage/marker``. Returns the reason if
-    /// storing fails. Tables have no retained message, because each of their rows has its own permissions.
+    /// If the message has the ``RetainedMessage/marker`` header, stores it as its topic's retained message. Returns the
+    /// refusal if that fails. Tables have no retained message, because each of their rows has its own permissions.
     ///
-    /// Call this before the message is sequenced, so that the row in `$retained` is written first. The acknowledgement
-    /// of the message then covers the row too. Also, a client that subscribes just after the message was delivered
-    /// always finds the row.
+    /// Call this before the message gets its sequence number, so that the row in `$retained` is written first. An
+    /// acknowledgement of the message then confirms the row too. Also, a client that subscribes just after the message
+    /// was delivered always finds the row.
     func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
         return ledger.retain(draft, generation: generation)
     }
 
-    /// Deletes the retained message of a deleted topic. If this fails, readers ignore the row because it refers to a
-    /// deleted generation of the topic.
+    /// Deletes the retained message of a deleted topic. A failure is harmless: the row records the topic's generation,
+    /// and readers ignore rows of deleted generations.
     func deleteRetained(of name: TopicName) {
         if topics.index(of: .retained) != nil { _ = ledger.publish([RetainedMessage.deletion(of: name)]) }
     }
@@ -86,8 +86,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Whether a retained message may still be sent. If it was replaced during the lookup, the subscriber gets the new
-    /// message from the live stream. The old message must not arrive after the new one.
+    /// Whether a retained message may still be sent. It may not if a newer message replaced it during the lookup. The
+    /// subscriber gets the newer message from the live stream, and must not get the old one afterwards.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = topics.index(of: retained.message.topic) else { return false }
         return topics[topic].retainedSequence <= retained.row.sequence && mayReceive(retained, at: now, sessionIndex)

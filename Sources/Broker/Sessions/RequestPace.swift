@@ -6,10 +6,10 @@ import Model
 /// limit. The client's send buffers fill up, so the client slows down. Requests that were already read are still
 /// executed.
 ///
-/// Holds that follow each other within the time ``calm`` form one period of overload, called an *excess*. The client
-/// gets one error for each such period, and is disconnected if the period lasts too long.
+/// Holds that are less than ``calm`` apart count as one period of overload, called an *excess*. The client gets one
+/// error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// A period of overload ends after this much time without a pause in reading from the connection.
+    /// A period of overload ends once the node has read from the connection for this long without pausing.
     static let calm: Duration = .milliseconds(250)
     /// The shortest time for which reading from the connection is paused. This avoids setting a timer for each request
     /// at high rates.

@@ -12,7 +12,8 @@ package struct Session {
     /// Whether the client was warned that its token will expire soon.
     var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
-    /// The subscriptions whose filters have a wildcard.
+    /// The number of cursor entries from this session that count towards
+    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
     var wildcards = SessionWildcards()
     /// The number of cursor entries that the node keeps for this session. It is limited by
     /// ``ShardSettings/pendingCursorEntriesPerConnection``.
@@ -22,12 +23,12 @@ package struct Session {
     /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
     /// limit for selectors, which the main session tracks.
     var selectors = SelectorStore()
-    /// For a branch (an additional session on a connection), the connection that it belongs to; otherwise nil.
+    /// If this is an additional session on a connection (a branch), the id of that connection. Nil for a main session.
     let root: ConnectionID?
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
-    /// Whether the client has not logged in yet. Until then it can do nothing else.
+    /// True until the client logs in. In this state, logging in is the only thing that it can do.
     var isUnauthenticated = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
@@ -56,21 +57,22 @@ package struct Session {
     /// An active subscription.
     struct Subscription {
         let selector: Selector
-        /// Whether the other nodes were asked to forward the matching messages of memory topics to this node.
+        /// Whether this node asked the other nodes to forward messages from the memory topics that match the
+        /// subscription.
         var holdsInterest: Bool
         let presence: Command.PresenceOptions
         let responds: Bool
         /// Whether the subscription belongs to a member of a queue group. The group then decides which messages it
         /// gets.
         let isMember: Bool
-        /// Whether the subscription remains while its topic does not exist.
+        /// Whether the subscription stays open even if its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// The cursors that the client sent for topics that this event loop does not know yet, or that the session may
-        /// not read. Only topics that match the wildcard are included.
+        /// For a wildcard subscription, the client's cursors that cannot be used yet. Their topics match the wildcard,
+        /// but either this event loop does not know the topic yet, or the session may not read it.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The number of entries in the subscription's `since` cursors that are charged to the session's limit on
-        /// cursor entries. See `Cursor.excessEntryCount`.
+        /// The number of entries in this subscription's `since` cursors, not counting the first 128 of each cursor.
+        /// These extra entries count towards the session's limit. See `Cursor.excessEntryCount`.
         var excessEntryCount = 0
 
         /// The number of cursor entries that this subscription adds to the session's total. The total is limited by

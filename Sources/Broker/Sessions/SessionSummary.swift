@@ -11,7 +11,7 @@ package struct SessionSummary: Equatable, Sendable {
     package let filters: [TopicFilter]
     /// Whether the client reads too slowly for the live stream, and gets its messages from the log.
     package let isBehind: Bool
-    /// The latest subscriptions that were refused, newest first. At most ``refusalLimit``.
+    /// The most recently refused subscriptions, newest first. There are at most ``refusalLimit``.
     package let refusals: [RefusedSubscription]
 
     /// The maximum number of refused subscriptions in a summary.
@@ -47,8 +47,9 @@ extension Shard {
         return SessionSummary(all, consumer: consumers[connection], refusals: refusals)
     }
 
-    /// A connection's user and its number of subscriptions, including those of its additional sessions (branches); nil
-    /// if the connection is closed. This lets callers sort connections without building a full summary for each.
+    /// Returns a connection's user and its number of subscriptions, or nil if the connection is closed. The number
+    /// includes the subscriptions of additional sessions (branches). Callers use this to sort connections without
+    /// building a full summary for each.
     package func load(
         of connection: ConnectionID, branches: [ConnectionID]
     ) -> (user: String, subscriptions: Int)? {
@@ -58,7 +59,7 @@ extension Shard {
         return (session.principal.user, session.subscriptions.count + ofConsumer + more)
     }
 
-    /// Why a principal may not see the node's metrics and connections; nil if it may.
+    /// Returns nil if the principal may see the node's metrics and connections, and the refusal otherwise.
     package func refusalOfMonitoring(to principal: Principal) -> Refusal? { access.monitoringRefusal(for: principal) }
 
     /// The roles that are in effect, by name.

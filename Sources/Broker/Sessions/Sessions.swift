@@ -52,7 +52,7 @@ package struct Sessions {
 
     /// Adds the main session of a connection, and starts to count its requests.
     ///
-    /// - Parameter rate: the limit in requests per second; nil for no limit. A limit in the settings takes precedence.
+    /// - Parameter rate: the limit in requests per second, used only if the settings have none. Nil means no limit.
     package mutating func insert(_ session: Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
         pacing.opened(session.connection, rate: rate, at: now)
         return insert(session)
@@ -95,7 +95,7 @@ package struct Sessions {
 
     // MARK: Request rates
 
-    /// Counts a request. Returns whether it has paused the connection.
+    /// Counts a request towards the connection's rate limit. Returns true if this request caused a pause in reading.
     package mutating func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) -> Bool {
         pacing.charge(connection, &turn)
     }
@@ -122,7 +122,7 @@ package struct Sessions {
         noteUser(of: session)
     }
 
-    /// The names of the connected users, truncated to fit in a ``UserList``, and the full count.
+    /// The names of as many connected users as fit in a ``UserList``, and the total number of connected users.
     var users: (names: [String], count: Int) {
         var (names, size): ([String], Int) = ([], 0)
         for name in ofUsers.keys.prefix(UserList.limit) {

@@ -4,9 +4,9 @@ extension Shard {
     /// Opens the session of a connection.
     ///
     /// - Parameters:
-    ///   - principal: nil if the client must still authenticate with its first message.
-    ///   - rate: the maximum number of requests per second if the settings have no limit; nil for no limit.
-    ///   - dialect: the client's protocol, as shown to operators.
+    /// - principal: nil if the client must still authenticate with its first message.
+    /// - rate: the limit in requests per second, used only if the settings have none. Nil means no limit.
+    /// - dialect: the client's protocol, as shown to operators.
     package func open(
         _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int? = nil,
         speaking dialect: String = "", from address: AddressKey = 0, at now: Now, into effects: inout [ShardEffect]
@@ -40,7 +40,8 @@ extension Shard {
         sessions.insert(session)
     }
 
-    /// Updates an additional session (a branch) after the user of its connection has changed.
+    /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
+    /// Call this after the connection's user has changed.
     package func adopt(
         _ branch: ConnectionID, from connection: ConnectionID, into effects: inout [ShardEffect]
     ) {
@@ -106,7 +107,7 @@ extension Shard {
         }
     }
 
-    /// Gives a session a verified principal, and answers the request that asked for it.
+    /// Sets the session's principal after it has been verified, and replies to the authentication request.
     func authenticate(
         _ sessionIndex: SessionIndex, as principal: Principal, _ reference: RequestReference, _ turn: inout Turn
     ) {
@@ -139,8 +140,8 @@ extension Shard {
             .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }
 
-    /// Rechecks a session's permissions for its metrics, traces and subscriptions, including all topics that match its
-    /// wildcards.
+    /// Checks again that the session may access the metrics, traces and topics that it subscribes to. This includes
+    /// every topic that matches one of its wildcards.
     func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         monitoring.checkAccess(of: sessions[sessionIndex], access, &turn)
         checkConsumer(sessionIndex, &turn)
@@ -165,8 +166,8 @@ extension Shard {
         return access.refusal(of: .consume, on: state.name, topics.readDefinition(of: state), for: session.principal)
     }
 
-    /// Returns the reason why the session may not answer a topic's requests; nil if it may. Requests to a system topic
-    /// (`$…`) are answered by operator tools, so the session must be permitted to manage the topic.
+    /// Returns the reason why the session may not answer a topic's requests; nil if it may. For a system topic (`$…`),
+    /// the session needs the `manage` permission, because only operator tools should answer those requests.
     func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem
         else {
@@ -187,7 +188,7 @@ extension Shard {
         return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 
-    /// Stops delivering a topic's messages to a session that no longer has the permission for them.
+    /// Checks that the session may still receive a topic's messages, and stops delivering them if it may not.
     func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // The topic may have been deleted since the check began, and another topic may have reused its index.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)
@@ -195,21 +196,22 @@ extension Shard {
         endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
-    /// Schedules the warning before the session's token expires. Replaces the warning for an earlier token.
+    /// Schedules a warning that the session's token is about to expire. Replaces any warning that was scheduled for an
+    /// earlier token.
     private func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let wasWarned = sessions[sessionIndex].wasWarnedOfExpiry
         sessions[sessionIndex].wasWarnedOfExpiry = false
         guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
-        // A client may answer each warning with another short-lived token, which would trigger the next warning at
-        // once. Delay that warning to avoid a tight loop.
+        // If the new token is short-lived, its warning may already be due. A client that answers each warning with
+        // another such token would then cause a tight loop. To prevent this, delay the warning.
         let pause: Duration = wasWarned ? min(settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }
 
-    /// Warns the client that its token is about to expire, or closes the connection if it has expired. Checks the wall
-    /// clock again, because it may have been set back since the timer was scheduled.
+    /// Warns the client that its token is about to expire, or closes the connection if the token has expired. The timer
+    /// alone does not prove expiry, because the wall clock may have been set back since the timer was scheduled.
     func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry
         else { return }

@@ -35,7 +35,8 @@ extension Shard {
         _ instruction: UserInstruction, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
-        // Only an unrestricted admin may send an instruction, because it can subscribe a user to any topic.
+        // An instruction can subscribe a user to any topic. The sender must therefore be an admin whose token has no
+        // `topics` claim.
         guard access.isAdmin(principal), principal.narrowing == nil else {
             return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
         }
@@ -56,8 +57,8 @@ extension Shard {
         }
     }
 
-    /// Sends a message to the first event loop of every reachable node, including this one. Each receiving loop must
-    /// call ``forwardToOtherLoops(_:_:)``, because the sender does not know how many loops the other nodes have.
+    /// Sends a message to loop 0 of every reachable node, including this one. The sender does not know how many event
+    /// loops the other nodes have, so loop 0 must pass the message on with ``forwardToOtherLoops(_:_:)``.
     func sendToAllLoops(_ message: PeerMessage, _ turn: inout Turn) {
         for node in [location.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
     }

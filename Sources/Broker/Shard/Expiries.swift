@@ -7,8 +7,8 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items, grouped by their rounded expiry time. An empty set is not removed before that time, because its timer
-    /// is still running.
+    /// The items, grouped by their rounded expiry time. A set that becomes empty stays here until its expiry time, to
+    /// record that a timer is already running for that time.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
@@ -17,7 +17,7 @@ struct Expiries {
         case request(UInt64)
         /// A request that a responder has to answer, identified by connection and reply number.
         case openRequest(ConnectionID, UInt64)
-        /// A message that a group member has to acknowledge, identified by connection and acknowledgement number.
+        /// The number of a message that this loop has sent to a queue group member.
         case openDelivery(ConnectionID, UInt64)
         /// A message that this loop has sent to a member of a queue group, by its number.
         case flight(UInt64)

@@ -13,7 +13,7 @@ package enum Latency: Int, CaseIterable, Sendable {
 
 /// A histogram of durations.
 package struct LatencyHistogram: Equatable, Sendable {
-    /// The upper bounds of the buckets, in milliseconds. One more bucket has no upper bound.
+    /// The upper bounds of the buckets, in milliseconds. An extra, last bucket counts all longer durations.
     package static let bounds: [Int64] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000]
 
     /// The number of durations in each bucket. The counts are not cumulative.
@@ -40,14 +40,14 @@ package struct LatencyHistogram: Equatable, Sendable {
 
 /// Measures latencies, but reads the clock only once for each iteration of the event loop.
 ///
-/// Messages are written to the sockets at the end of an iteration. Until then, their start times are kept here.
-/// Messages with the same start time share an entry.
+/// This type keeps each message's start time until the end of the iteration, when the messages are written to the
+/// sockets. Messages with the same start time share an entry.
 package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum number of entries in `pending`. If the list is full, a new measurement gets no entry of its own. It
-    /// uses the start time of the latest entry for the same kind of latency.
+    /// The maximum number of entries in `pending`. When `pending` is full, a new measurement joins the latest entry for
+    /// the same kind of latency, and so takes that entry's start time.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {

@@ -14,8 +14,8 @@ enum PacedWork {
     /// Sending subscriber counts to the clients that observe them.
     case countNotices
 
-    /// How many announcements of one kind a node makes per second, on all its event loops together. Without a limit,
-    /// announcements could delay replication: the node handles both on the same thread, and sends announcements to
+    /// The maximum number of announcements of one kind that a node makes per second, summed over its event loops.
+    /// Without a limit, announcements could delay replication. They share a thread with replication, and are sent to
     /// peers ahead of records.
     private static let announcementsPerSecond = 20_000
     /// How many subscriber counts one event loop sends to clients per second.
@@ -26,9 +26,9 @@ enum PacedWork {
     }
 }
 
-/// Limits the rate of one kind of work. Below the rate, work is done at once. Above it, elements wait in order, and an
-/// element that is already waiting is not added again. The code that uses the queue must bound the number of different
-/// elements.
+/// Limits the rate of one kind of work. While the rate is below the limit, the work for each element is done at once.
+/// Otherwise, elements wait in a FIFO queue that ignores duplicates. The queue has no size limit, so the caller must
+/// bound the number of distinct elements.
 struct PacedQueue<Element: Hashable> {
     /// How much work can be done at once after a quiet period.
     private static var burst: Int { 2_000 }
@@ -60,7 +60,8 @@ struct PacedQueue<Element: Hashable> {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
     }
 
-    /// Counts further units of work for an element that needed more than one. Later elements wait longer.
+    /// Counts extra units of work towards the rate limit, for an element that cost more than one unit. This delays the
+    /// elements after it.
     mutating func charge(extra units: Int, at now: MonotonicTime) {
         for _ in 0..<units { _ = bucket.charge(at: now) }
     }

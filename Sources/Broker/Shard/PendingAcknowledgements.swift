@@ -22,8 +22,8 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription is waiting for its queue group's record to be durable. When it is, the shard confirms this
-        /// id, and the setup of the subscription continues.
+        /// A subscription that waits for its queue group's record to become durable. Once the record is durable, the
+        /// shard confirms this id and continues to set up the subscription.
         case announcement(InterestID)
         /// A write of a consumer's record. The consumer waits for the result.
         case consumerRecord(ConsumerAddress)
@@ -45,7 +45,7 @@ package struct PendingAcknowledgements {
 
     /// Defers a reply until its acknowledgement level is reached.
     ///
-    /// - Returns: nil if the reply was queued, or the entry if the level is already reached and it can be sent now.
+    /// - Returns: nil if the reply was queued. If the level is already reached, returns the entry to be sent now.
     package mutating func append(
         _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn

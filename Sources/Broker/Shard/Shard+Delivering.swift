@@ -92,7 +92,7 @@ extension Shard {
     }
 
     /// Delivers a message to one subscriber. The message is skipped in these cases:
-    /// - Nobody must receive it, for example because it is a duplicate.
+    /// - It is hidden from all subscribers, for example because it is a duplicate.
     /// - The subscriber may not read it.
     /// - It does not match the subscriber's filters.
     func deliverIfSelected(
@@ -110,7 +110,7 @@ extension Shard {
                 selected.passes(sessions[sessionIndex].feeds[topic]!.selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
-            // The subscriber is still loading the snapshot and never received this row, so it needs no delete event.
+            // No delete event is needed during a snapshot, because the subscriber has not received this row.
             guard !item.isSnapshot else { break }
             item = Self.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
@@ -155,8 +155,8 @@ extension Shard {
         }
         sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
         if sessions[sessionIndex].isCongested, !sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty {
-            // The connection has no room for the notice now. The notice is sent with the next page of messages, or at
-            // the new deadline that is set here.
+            // The connection is congested, so try again later. If a page of messages is sent before then, the notice
+            // goes out with that page.
             sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
             turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + settings.cursorNoticeDelay)
             return
@@ -164,8 +164,8 @@ extension Shard {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Handles offsets that are missing from the live messages of a topic. Normally, they are reported as a gap. A
-    /// table needs no report: its missing offsets are old row versions that were replaced before they reached this
+    /// Handles offsets that are missing from a topic's live stream, normally by reporting a gap. For a table, no gap is
+    /// reported. There, the missing offsets belong to old row versions that were replaced before they reached this
     /// node.
     private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
@@ -204,8 +204,8 @@ extension Shard {
         }
     }
 
-    /// Why offsets are missing in the live stream: the ring buffer of a memory topic was overwritten (`overrun`), or no
-    /// node has the messages (`lost`).
+    /// Returns why offsets are missing from the live stream. For a memory topic, the reason is `overrun`: the ring
+    /// buffer was overwritten. For other topics, it is `lost`: no node has the messages.
     func jumpReason(_ topic: TopicIndex) -> Gap.Reason {
         topics[topic].definition.durability == .memory ? .overrun : .lost
     }

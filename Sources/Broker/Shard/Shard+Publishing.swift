@@ -5,8 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// The tables in which this batch deletes a row. A row must be read before it is deleted. These reads start after
-    /// the batch has been passed to the sequencer.
+    /// The tables that have row deletions pending because of this batch. Deleting a row requires reading it first. The
+    /// shard starts those reads after it has passed the batch to the sequencer.
     var removals: Set<TopicName> = []
 
     package struct Entry {

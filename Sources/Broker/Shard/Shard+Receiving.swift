@@ -95,8 +95,8 @@ extension Shard {
         }
     }
 
-    /// Returns the reason why a request is refused at once: the client is not authenticated, its token has expired, or
-    /// too many of its requests are pending.
+    /// Returns nil if the command may run. Returns a refusal if the client is not authenticated, its token has expired,
+    /// or too many of its requests are pending.
     func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         switch command {
         case .ping, .close, .refuse, .assume: return nil

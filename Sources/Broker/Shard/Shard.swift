@@ -11,13 +11,13 @@ import Model
 /// - For a subscriber with filters, the shard checks each message individually.
 /// - A subscriber that has fallen behind reads from the log until it has caught up.
 ///
-/// A shard has one owner, and is a class only for speed. When it was a struct, its 10 KB were copied for every call of
-/// a non-mutating method. That happened four times for each publish.
+/// A shard is never shared. It is a class only for speed: as a struct, its 10 KB were copied on every call of a
+/// non-mutating method, four times for each publish.
 package final class Shard {
     let settings: ShardSettings
     let location: ShardLocation
-    /// Puts the messages of this loop's clients in order and assigns their offsets. It also holds the loop's mailbox of
-    /// records to deliver.
+    /// Orders the messages that this loop's clients publish, and assigns their offsets. It also holds the loop's
+    /// mailbox, which is the queue of records to deliver.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
     var sessions: Sessions
@@ -38,8 +38,8 @@ package final class Shard {
     var directory: ConsumerDirectory?
     private(set) var peers = Peers()
     var monitoring: Monitoring
-    /// The shard's pending deadlines and reads. This property is empty while the shard processes an input, because the
-    /// ``Turn`` holds them during that time.
+    /// The shard's pending deadlines and reads. While the shard processes an input, they move to the ``Turn`` and this
+    /// property is empty.
     private var agenda: Agenda
     /// The most recent time passed in with an input.
     private var time = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
@@ -99,19 +99,18 @@ package final class Shard {
         case cutOff(NodeID)
         case groups
         case consumer(ConsumerID, ConsumerDeadline)
-        /// The dispatcher of a consumer group may have to be opened again.
+        /// It is time to check whether a consumer group's dispatcher must be opened or closed.
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
-        /// It is time to begin or end a round of ``TopicConfirmations``, or to ask the peers again for their
-        /// confirmation.
+        /// It is time for ``TopicConfirmations`` to begin or end a round of probes, or to probe the peers again.
         case topicConfirmations
         /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
         case traces
         /// A request for trace events (``TraceOrder``) expires because it was not renewed.
         case traceOrders
-        /// A trace must ask clients whether they have read the traced messages, or the wait for their answers has timed
-        /// out.
+        /// It is time to check whether clients have read traced messages. The shard pings the clients, and measures
+        /// the queued output of those that have not answered in time.
         case receipts
     }
 
@@ -178,11 +177,11 @@ package final class Shard {
     /// How many connections are open.
     package var sessionCount: Int { sessions.count }
 
-    /// Returns the initial value of the counter behind `replyTo` and `ackId` numbers. It is pseudorandom, so that each
-    /// event loop uses a different range.
+    /// Returns the initial value of the counter that generates `replyTo` and `ackId` numbers. The value is
+    /// pseudorandom, so that each event loop uses a different range.
     ///
-    /// A client that has reconnected to another node may still send a number from its old connection. With different
-    /// ranges, that number does not match a request or message on the new node by accident.
+    /// A client that has reconnected to another node may still send a number from its old connection. Because the
+    /// ranges differ, that number does not accidentally match a request or message on the new node.
     private static func firstNumber(at location: ShardLocation) -> UInt64 {
         let origin = location.origin
         var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(location.loop))

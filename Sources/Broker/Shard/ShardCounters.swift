@@ -22,7 +22,7 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended, because its users had reached their memory limit for cursors.
+        /// How often a consumer group was suspended because its members' users had no memory quota left for cursors.
         case groupSuspensions
     }
 

@@ -1,6 +1,6 @@
 import Model
 
-/// Identifies a connection of one shard. A later connection may reuse the index, but has a different generation.
+/// Identifies a connection within one shard. A later connection may reuse `index`, but gets a different `generation`.
 package struct ConnectionID: Hashable, Comparable, Sendable {
     package let index: UInt32
     package let generation: UInt32
@@ -24,10 +24,9 @@ package struct ListID: Hashable, Sendable {
     }
 }
 
-/// What the caller of a shard must do. Effects must be carried out in order.
+/// An action that a shard asks its caller to perform. The caller must perform the effects in order.
 ///
-/// There is an effect for every message, so the enum must be small. The values of less frequent effects are therefore
-/// stored indirectly.
+/// Every message produces an effect, so this enum must be small. The less frequent cases are therefore `indirect`.
 package enum ShardEffect: Sendable {
     case reply(ConnectionID, RequestReference, Reply)
     case notify(ConnectionID, Notice)
@@ -51,8 +50,8 @@ package enum ShardEffect: Sendable {
     /// Collects the statistics of a topic. Pass the result to the shard's method `described`.
     indirect case describe(ReadID, TopicDefinition)
     /// Runs a query outside the event loop. Pass each chunk of the result to the shard's method `queried`, and a
-    /// failure to `queryRefused`. The first chunk can be passed at once. Each later chunk must wait for the effect
-    /// `resumeQuery`.
+    /// failure to `queryRefused`. Pass the first chunk at once. Before passing each later chunk, wait for a
+    /// `resumeQuery` effect.
     indirect case query(QueryID, QueryTask)
     /// The connection has room for another chunk of a query.
     case resumeQuery(QueryID)
@@ -60,29 +59,29 @@ package enum ShardEffect: Sendable {
     case cancelQuery(QueryID)
     /// Collects the status of the node and the cluster. Pass the result to the shard's method `reported`.
     case report(ReadID)
-    /// Tells the other nodes which topics to start or stop forwarding to this loop. When every reachable member has
+    /// Tells the other nodes which topics to start or stop forwarding to this loop. When every reachable node has
     /// confirmed, call the shard's method `interestConfirmed`.
     indirect case interest(InterestID, added: [TopicFilter], removed: [TopicFilter])
-    /// Announces who has joined, left, changed their state, or started or stopped typing on this loop. All loops of all
-    /// nodes, including this one, then get a call to `presenceChanged`.
+    /// Announces presence changes of this loop's clients: joins, departures, state changes, and the start or end of
+    /// typing. `presenceChanged` is then called on every loop of every node, including this loop.
     case announce([PresenceChange])
-    /// Waits until every reachable member has processed all earlier announcements. Then call the shard's method
+    /// Waits until every reachable node has processed all earlier announcements. Then call the shard's method
     /// `interestConfirmed`.
     case confirmAnnouncements(InterestID)
     /// Sends a message to an event loop of any node, including this one. The destination shard gets it through `route`.
     /// If the message cannot be delivered, `lost` is called on this shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Lists who is present in a topic. If there are more than `limit` members, only counts them. Pass the result to
-    /// the shard's method `presenceListed`.
+    /// Lists the members who are present in a topic. If there are more than `limit`, the result contains only their
+    /// number. Pass the result to the shard's method `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)
     /// Stops reading the connection's socket, because the connection has exceeded its request rate.
     case hold(ConnectionID)
     /// Resumes reading the connection's socket.
     case release(ConnectionID)
-    /// Records in `$audit` an action that the connection's user performed or was denied.
+    /// Writes an entry to `$audit`, because the connection's user performed an action or was refused permission for it.
     indirect case record(AuditedAction, by: String, ConnectionID)
-    /// Sends a ping with this number after all queued output. When the pong arrives, call `pingAnswered`. Server-sent
-    /// event streams have no pings.
+    /// Sends a ping with this number, behind the output that is already queued. When the pong arrives, call
+    /// `pingAnswered`. SSE (server-sent events) connections do not support pings.
     case ping(ConnectionID, UInt64)
     /// Measures how much output is queued for the client. Pass the result to the shard's method `outputMeasured`.
     case measureOutput(ConnectionID)
@@ -99,7 +98,8 @@ package struct ReadID: Hashable, Sendable {
     }
 }
 
-/// Identifies a shard's wait for a confirmation, for example that the other nodes now forward a topic's messages.
+/// Identifies a confirmation that a shard is waiting for. For example, the other nodes confirm that they have started
+/// to forward a topic's messages.
 package struct InterestID: Hashable, Sendable {
     package let rawValue: UInt64
 

@@ -6,14 +6,14 @@ package struct ShardSettings: Sendable {
     package var subscriptionsPerConnection = 10_000
     /// The maximum size of the filters of one subscription, in bytes; default 64 KiB.
     package var selectorBytes = 65_536
-    /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
+    /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
     /// Limits the memory for the cursors that one connection sends in `since`; default 100,000 entries. A cursor has
     /// one entry for each partition of a topic.
     ///
-    /// Normally, the first 128 entries of a cursor are free, so a cursor with 130 entries counts as 2. The exception is
-    /// a wildcard subscription's cursor for a topic that is not known yet: all its entries count.
+    /// Normally, only the entries after a cursor's first 128 count: a cursor with 130 entries counts as 2. But if a
+    /// cursor is sent with a wildcard subscription and its topic is not known yet, all its entries count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
@@ -27,8 +27,8 @@ package struct ShardSettings: Sendable {
     package var pageMessages = 256
     /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.
     package var pageBytes = 262_144
-    /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. They are
-    /// needed because the log is behind the live stream.
+    /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. The
+    /// subscriber needs them because the newest messages may not be in the log yet.
     package var recentMessages = 256
     /// The maximum total payload size of the messages that are kept for catching up (see ``recentMessages``), in bytes;
     /// default 256 KiB.
@@ -44,8 +44,8 @@ package struct ShardSettings: Sendable {
     package var queriesPerConnection = 4
     /// The maximum number of queued queries per connection; default 100. Further queries are refused.
     package var waitingQueriesPerConnection = 100
-    /// The maximum size of the text and the parameters of all queued queries, in bytes; default 1 MiB. A single query
-    /// can be larger.
+    /// The maximum total size of a connection's queued queries (text and parameters), in bytes; default 1 MiB. A query
+    /// that exceeds this limit is still accepted if the queue is empty.
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
@@ -54,8 +54,8 @@ package struct ShardSettings: Sendable {
     /// - If an admin creates a topic on first use, for example by publishing to it, the limit is also 25% higher.
     /// - If an admin creates a topic explicitly, no limit applies.
     package var topics = 1_000_000
-    /// How many topic names a connection's list-topics requests may scan before they pause to let other connections
-    /// run; default 10,000.
+    /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
+    /// connections; default 10,000.
     package var namesPerTurn = 10_000
     /// The maximum payload of a message, in bytes; default 1 MiB.
     package var messageBytes = 1 << 20
@@ -71,16 +71,16 @@ package struct ShardSettings: Sendable {
     package var cursorNoticeDelay: Duration = .seconds(8)
     /// How far in advance a client is warned that its token will expire; default 30 s.
     package var expiryWarning: Duration = .seconds(30)
-    /// The maximum number of members in a topic for which presence is reported individually; default 200. Above this
-    /// limit, clients get only the count.
+    /// Clients are told about each present member only if the topic has at most this many members; default 200. For a
+    /// larger topic, clients get only the member count.
     package var listedMembers = 200
     /// The maximum number of members in a presence list, if the subscription has the option
     /// ``OccupancyOptions/observesUsers``; default 10,000.
     package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. When the
-    /// limit is reached, a reserve of another 25% remains for users who have less than 5% of the limit.
+    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. For a
+    /// user whose own share is under 5% of this limit, the limit is 25% higher.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
@@ -103,7 +103,7 @@ package struct ShardSettings: Sendable {
     /// The maximum total size of the replies to one request, in bytes; default 4 MiB. This is also the maximum total
     /// size of the replies that can be queued for a slow client.
     package var replyBytes = 4 << 20
-    /// How long the node of a responder can be unreachable before its requests fail; default 5 s.
+    /// How long a responder's node can be unreachable before the requests sent to that responder fail; default 5 s.
     package var cutOffLimit: Duration = .seconds(5)
     /// The maximum timeout of a request; default 5 min.
     package var longestRequest: Duration = .seconds(300)
@@ -114,8 +114,8 @@ package struct ShardSettings: Sendable {
     package var groupWaitingBytes = 1 << 20
     /// The maximum number of unacknowledged messages per member of a queue group; default 64.
     package var groupWindow = 64
-    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. A single message can be
-    /// larger.
+    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. A member with no
+    /// unacknowledged messages can still receive one message that exceeds this limit.
     package var groupWindowBytes = 1 << 20
     /// How many times a message is delivered before it becomes a dead letter; default 5.
     package var groupAttempts = 5
@@ -126,30 +126,30 @@ package struct ShardSettings: Sendable {
     package var groupRecordDelay: Duration = .seconds(1)
     /// How long a group waits before it retries a failed read or write; default 1 s.
     package var groupRetry: Duration = .seconds(1)
-    /// How long the nodes wait after a node has started or stopped before they redistribute the work for queue groups;
+    /// The delay between a node starting or stopping and the redistribution of queue group work among the nodes;
     /// default 1 s.
     package var takeoverDelay: Duration = .seconds(1)
-    /// When a node starts or stops, the work for queue groups is redistributed after a delay. Each further start or
-    /// stop extends the delay, up to this maximum; default 5 s.
+    /// The longest time for which the redistribution of queue group work can be postponed; default 5 s. Each node that
+    /// starts or stops during ``takeoverDelay`` extends the delay, up to this total.
     package var takeoverTimeout: Duration = .seconds(5)
     /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
     /// longer than ``takeoverDelay``, because the node must first discover its peers.
     package var firstTakeover: Duration = .seconds(5)
-    /// A queue group's record is written again after this many other records were added to `$groups`, even if the group
-    /// has not changed; default 10,000. Without the new copy, retention would eventually drop the record.
+    /// How many records may be added to `$groups` before an unchanged queue group's record is written again; default
+    /// 10,000. Rewriting the record prevents retention from eventually dropping it.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
     /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not apply
     /// to groups that the topic's owner created.
     package var unusedGroupMemory: Duration = .seconds(3_600)
-    /// The limit on groups with acknowledgements in the cluster; default 1,000. A user who is not an admin can use at
-    /// most half of this limit.
+    /// The cluster-wide limit on queue groups that use acknowledgements; default 1,000. A user who is not an admin can
+    /// use at most half of this limit.
     package var groups = 1_000
-    /// The maximum number of acknowledgements that are kept for a retry because they could not be sent to another node;
-    /// default 10,000.
+    /// If an acknowledgement cannot be sent to another node, it is kept for a retry. This is the maximum number that
+    /// are kept; default 10,000.
     package var groupAcknowledgementRetries = 10_000
-    /// The maximum number of groups with acknowledgements per topic; default 100. A user without permission to manage
+    /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to manage
     /// the topic can use at most half of this limit.
     package var groupsPerTopic = 100
     /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can use at
@@ -176,8 +176,8 @@ package struct ShardSettings: Sendable {
     package var requestBurst: Int?
     /// How long a connection can exceed its request rate before it is closed with 1008; default 10 s.
     package var excessLimit: Duration = .seconds(10)
-    /// How long a client that connects without a token can take to authenticate before it is disconnected with 1008;
-    /// default 10 s.
+    /// How long a client has to authenticate if it connects without a token; default 10 s. After this time, the
+    /// connection is closed with code 1008.
     package var firstMessageLimit: Duration = .seconds(10)
 
     package init() {}

@@ -6,7 +6,7 @@ package struct Turn {
     package let now: Now
     /// The effects, in the order in which they must be carried out.
     package private(set) var effects: [ShardEffect] = []
-    /// The number of refused requests: in total, and because of the subscription limit.
+    /// The number of refused requests. `ofSubscriptions` counts only those that the subscription limit refused.
     private(set) var refusals: (all: UInt64, ofSubscriptions: UInt64) = (0, 0)
     /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
     /// message, or visits one topic.
@@ -68,7 +68,7 @@ package struct Turn {
     /// Removes and returns the items that time out at `time`, the time of an `.expiry` deadline.
     mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
-    /// Creates the id of a read, and remembers what the answer is used for.
+    /// Registers a pending read and returns its new id. `purpose` says what to do with the result of the read.
     mutating func newRead(for purpose: Shard.ReadPurpose) -> ReadID {
         let id = ReadID(rawValue: nextNumber())
         agenda.reads[id] = purpose

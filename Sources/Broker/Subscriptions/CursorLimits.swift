@@ -5,8 +5,8 @@ import Model
 // ``ShardSettings/pendingCursorEntriesPerConnection``.
 
 extension Cursor {
-    /// The number of entries beyond the first 128. Only these entries are charged to the connection's limit on cursor
-    /// entries. Real cursors rarely have more than 128 entries.
+    /// The number of entries beyond the first 128. Only these extra entries count towards the connection's limit on
+    /// cursor entries. Real cursors rarely have any.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 
@@ -16,18 +16,18 @@ extension [TopicName: Cursor] {
 }
 
 extension TopicRead {
-    /// The number of entries in a history request's cursor that are charged to the connection's limit on cursor
-    /// entries.
+    /// For a history request with a cursor, the number of cursor entries that count towards the connection's limit. 0
+    /// for any other read.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }
 }
 
 extension Command.Since {
-    /// The maximum number of entries in a cursor that applies to several topics. Each topic gets a copy.
+    /// The maximum number of entries in a cursor that several topics share. Each topic gets its own copy of the cursor.
     private static let sharedEntryLimit = 16
 
-    /// The cursor of each topic; nil if the client gave one start for all topics.
+    /// The cursor of each topic; nil if the client gave one start position for all topics.
     var cursors: [TopicName: Cursor]? {
         switch self {
         case .start: nil
@@ -52,7 +52,7 @@ extension Command.Since {
         return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }
     }
 
-    /// Refuses a single cursor that is too large to be used for several topics.
+    /// Throws if the client gave one cursor for all topics, and that cursor has more than `sharedEntryLimit` entries.
     func checkForSeveralTopics() throws(Refusal) {
         guard case .start(.cursor(let cursor)) = self, cursor.entryCount > Self.sharedEntryLimit else { return }
         throw .invalidMessage(

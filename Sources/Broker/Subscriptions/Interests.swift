@@ -7,9 +7,9 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left, but that the other nodes still forward. Whenever a new filter is
-    /// added, one unused filter is withdrawn at once. So the number of forwarded filters never exceeds the highest
-    /// number that this loop has had in use at one time.
+    /// The filters that have no subscriptions left. The other nodes still forward the matching messages. Each time this
+    /// loop adds a new filter, it immediately withdraws an unused one. So the other nodes never hold more of its
+    /// filters than it had in use at its peak.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -53,7 +53,7 @@ package struct Interests {
     }
 
     /// Unregisters a subscription. When the filter has no subscriptions left, the other nodes are told to stop
-    /// forwarding. If many filters end at once, the nodes are told in batches.
+    /// forwarding the matching messages. If many filters become unused at once, the nodes are told in batches.
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
         guard let count = interests[filter]?.count, count > 0 else { return }
         interests[filter]!.count -= 1
@@ -86,8 +86,8 @@ package struct Interests {
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Registers a wait for a confirmation, for one subscription only. Returns the id that the confirmation must have.
-    /// This is used when a responder or group member joins.
+    /// Makes one subscription wait for a confirmation of its own, and returns the id to pass to `confirmed`. Used when
+    /// a responder or group member joins.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])
@@ -102,8 +102,8 @@ package struct Interests {
         return id
     }
 
-    /// Called when a subscription stops waiting for the confirmation `id`. Forgets `id` if it was created only for this
-    /// subscription.
+    /// Called when a subscription stops waiting for the announcement `id`. Removes the announcement, unless it is for a
+    /// filter: other subscriptions may be waiting for the same filter.
     package mutating func stopWaiting(for id: InterestID, _ turn: inout Turn) {
         guard let announcement = announcements[id], announcement.filter == nil else { return }
         announcements[id] = nil

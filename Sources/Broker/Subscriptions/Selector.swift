@@ -21,7 +21,7 @@ struct Selector: Hashable {
     /// The approximate memory use of a condition in addition to its text, in bytes.
     private static let overhead = 64
 
-    /// Matches no message. Used for members of queue groups, which receive their messages from the group.
+    /// Matches no message. A queue group member has this selector, because it gets its messages only from the group.
     static var nothing: Selector { Selector(events: [], fields: []) }
 
     private init(events: Set<String>?, fields: [Field], headers: [HeaderCondition] = []) {
@@ -39,8 +39,8 @@ struct Selector: Hashable {
         hash = hasher.finalize()
     }
 
-    /// - Throws: a refusal if a value is not valid JSON, if two conditions name the event, or if the conditions exceed
-    ///   `limit` bytes.
+    /// - Throws: a refusal if an expected value is not valid JSON, if there is more than one condition on the event
+    ///   name, or if the conditions exceed `limit` bytes.
     init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
         let size = conditions.reduce(0) { $0 + $1.size }
         guard size <= limit else {
@@ -73,7 +73,7 @@ struct Selector: Hashable {
     /// Whether every message matches.
     var isUnconditional: Bool { events == nil && fields.isEmpty && headers.isEmpty }
 
-    /// A description for operators.
+    /// A description for people who operate the broker.
     var description: String {
         let names = events.map { "the event \($0.sorted().prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }
         let members = fields.prefix(5).map { "a matching \"\(String(decoding: $0.key, as: UTF8.self))\"" }
@@ -146,7 +146,7 @@ struct SelectedMessage {
         self.message = message
     }
 
-    /// Whether the message matches one of the selectors. nil means that there are no conditions.
+    /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
     mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
         if !isScanned, message.contentType == .json {

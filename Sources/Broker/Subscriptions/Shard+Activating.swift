@@ -20,15 +20,15 @@ extension Shard {
         activate(task, in: topic, sessionIndex, &turn)
     }
 
-    /// Activates a subscription immediately if it has nothing to wait for, which is the usual case. The subscription's
-    /// task is then never stored.
+    /// Activates a subscription immediately if it has nothing to wait for, which is the usual case. This avoids storing
+    /// the subscription's task.
     ///
-    /// - Returns: false if the subscription must go through the normal setup. A subscription that must be refused also
-    ///   returns false, because the normal setup sends the refusal.
+    /// - Returns: false if the subscription must go through the normal setup. That includes a subscription that must be
+    ///   refused, because only the normal setup sends refusals.
     func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // If the subscription has a grant (extra rights on the topic), use the normal setup. Here,
-        // `deliverThroughHeads` could end an earlier subscription to the same topic, which would remove the grant. The
-        // normal setup prevents this, because a grant is kept while a stored task needs it.
+        // A subscription with a grant (extra rights on the topic) must use the normal setup. `deliverThroughHeads`
+        // below could end an earlier subscription to the same topic, and that would remove the grant. The normal setup
+        // stores the task first, and a stored task keeps the grant alive.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -79,7 +79,7 @@ extension Shard {
         let definition = topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The log was not asked for a start position in this topic, because the topic did not exist at that time.
+        // The topic did not exist yet when the setup asked the log for start positions, so there is no result for it.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -146,10 +146,10 @@ extension Shard {
         }
     }
 
-    /// Makes a session read a topic from the log, beginning at the subscription's start. If the session already follows
-    /// the topic, it restarts from there.
+    /// Makes a session read a topic from the log, beginning at the subscription's start position. A session that
+    /// already follows the topic is moved to that position.
     ///
-    /// - Parameter isHeld: whether the messages must be held back until the reply to the subscription has been sent.
+    /// - Parameter isHeld: whether to hold back the messages until the reply to the subscribe request has been sent.
     func beginReading(
         from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         isHeld: Bool = false,
@@ -203,8 +203,8 @@ extension Shard {
 
     /// Makes a session follow a topic that matches one of its wildcards.
     ///
-    /// The session reads a new topic from the beginning, or from the client's cursor in `since`. If the topic is not
-    /// new, the session has just gained read access, and it gets only future messages.
+    /// If the topic is new, the session reads it from the client's cursor in `since`, or from the beginning if there is
+    /// no such cursor. If the session has just gained read access to an existing topic, it gets only future messages.
     ///
     /// - Parameter isNew: whether the topic was created just now.
     func joinByWildcard(
@@ -244,7 +244,7 @@ extension Shard {
 }
 
 extension TopicPage {
-    /// The cursor just before any gaps at the start position. The client advances past each gap as it is reported.
+    /// The start cursor, moved back to just before any gaps. The client advances past each gap when it is reported.
     var cursorBeforeGaps: Cursor {
         var startCursor = cursor
         for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }

@@ -4,7 +4,7 @@ import Model
 
 extension Shard {
     /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
-    /// included. Topics without any are left out.
+    /// included. Topics with a count of 0 are left out.
     package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
 
     /// Returns the reason why a member cannot have this identity; nil if it can.
@@ -15,8 +15,8 @@ extension Shard {
             "the member's info has \(identity.state.count) bytes; it may have at most \(settings.presenceStateBytes)")
     }
 
-    /// Removes the extra rights on a topic that a subscription gave to the session. Does nothing while the session
-    /// still has an active or pending subscription to that topic.
+    /// Removes a session's grant for a topic, unless the session still has an active or pending subscription to that
+    /// topic. A grant is a set of extra rights that came with a subscription.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             sessions[sessionIndex].subscriptions[filter] == nil, sessions[sessionIndex].tasks[filter] == nil

@@ -6,11 +6,11 @@ import Model
 extension Shard {
     /// Returns a cursor in the form in which it is sent to the client.
     ///
-    /// If the client has read everything that a node wrote before its last stop, the cursor gets a summary entry. This
-    /// one entry marks all of the node's old partitions as completely read.
+    /// If the client has read everything that a node wrote before that node last stopped, the cursor gets a summary
+    /// entry. This one entry marks all of the node's old partitions as completely read.
     ///
-    /// Older clients do not understand summary entries, so by default the cursor also keeps the individual entries.
-    /// They are removed only if the client resumed with a cursor that has a summary entry in place of them.
+    /// Older clients do not understand summary entries, so by default the cursor also lists each old partition. The
+    /// list is left out only if the client's own `since` cursor used a summary entry instead of such a list.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = topics[topic]
@@ -40,8 +40,8 @@ extension Shard {
 
     /// Whether this loop has delivered all messages of the old partitions that `cursor` marks as completely read.
     ///
-    /// If this node is new or was offline, some of those messages may still arrive. They must then be filtered out,
-    /// because the client has already seen them.
+    /// If this node is new or was offline, it may not have received all of those messages yet. When they arrive, they
+    /// must not be sent to the client, which has already seen them.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }

@@ -34,8 +34,8 @@ extension Shard {
         exit(feed.stage, sessionIndex, topic, &turn)
     }
 
-    /// Stops delivering a topic's messages to a session, removes the session's subscription to that topic name, and
-    /// tells the client why.
+    /// Stops delivering a topic's messages to a session, and tells the client why. If the session subscribed to the
+    /// topic by name, also removes that subscription.
     func endFeed(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, because refusal: Refusal, _ turn: inout Turn
     ) {
@@ -63,11 +63,11 @@ extension Shard {
         }
     }
 
-    /// Joins the live stream.
+    /// Switches a session to live delivery of a topic's messages.
     ///
-    /// Normally, the session joins the topic's list of receivers, which all get every message. In these cases, the
-    /// shard checks each message for the session instead:
-    /// - The session has filters.
+    /// Normally, the session joins the topic's list of receivers, which all get every message. The shard instead checks
+    /// each message separately for this session if any of these is true:
+    /// - The session filters the topic's messages.
     /// - Some of the topic's messages are visible only to certain readers.
     /// - The client has already seen messages that this loop has not delivered yet.
     func goLive(

@@ -1,8 +1,7 @@
 import Model
 
 extension Shard {
-    /// Asks the other nodes to forward the messages of a topic that has become a memory topic since the session
-    /// subscribed.
+    /// If a topic has become a memory topic since the session subscribed, asks the other nodes to forward its messages.
     ///
     /// This can happen if two nodes create the same topic concurrently, one on disk and one in memory. When the nodes
     /// exchange their records, both adopt the definition that was created first.

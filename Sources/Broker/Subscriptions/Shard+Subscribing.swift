@@ -26,8 +26,8 @@ extension Shard {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: the number of entries in the client's `since` cursors that are charged to the session's
-    ///   limit while the subscription is being set up.
+    /// - Parameter entries: how much the client's `since` cursors count towards the session's limit on cursor entries
+    ///   during the setup.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe,
@@ -92,8 +92,8 @@ extension Shard {
         }
     }
 
-    /// Ends subscriptions. Topics subscribed to by name are updated at once. Returns a job that updates the topics
-    /// matched by wildcards.
+    /// Ends subscriptions. For a subscription to one topic, delivery is updated immediately. For wildcard
+    /// subscriptions, the returned job updates the delivery of each matching topic.
     func unsubscribe(
         _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Leaving {
@@ -121,7 +121,7 @@ extension Shard {
         return TopicWork.Leaving(filters: filters, reference: reference, topics: .among(followed[...], tree))
     }
 
-    /// Removes a subscription. The caller must then refresh the topics that it matched.
+    /// Removes a subscription. The caller must then call `refresh` for each topic that the subscription matched.
     func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
         guard let removed = subscriptions.remove(filter, of: sessionIndex, &sessions) else { return }
         let participant = sessions[sessionIndex].participant
@@ -169,8 +169,8 @@ extension Shard {
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = readRefusal(sessionIndex, topic) else { return }
-        // The refusal must name the same action as the refusal for a topic that does not exist. Otherwise, its text
-        // would reveal that the topic exists.
+        // If the topic did not exist, the client would be refused for `action`. Refuse the same action here, or the
+        // error text would reveal that the topic exists.
         throw action == .consume ? consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -211,8 +211,8 @@ extension Shard {
         runOrEnqueue(.start(id), sessionIndex, &turn)
     }
 
-    /// Asks the log for the start positions of a subscription in some topics. If the subscription starts with new
-    /// messages, the log is not needed.
+    /// Asks the log where a subscription starts in each of the given topics. The log is not asked if the subscription
+    /// wants only new messages.
     ///
     /// - Returns: the topics that the session may read; nil if the subscription was refused.
     func findStarts(
@@ -273,11 +273,11 @@ extension Shard {
         subscriptions.awaitAnnouncements(of: id, &turn)
     }
 
-    /// Refuses a cursor that points past the end of the partition to which this node is writing. Otherwise, the client
-    /// would silently skip new messages until the partition reaches that offset.
+    /// Refuses a cursor that points past the end of the partition to which this node is writing. With such a cursor,
+    /// the client would silently skip new messages until the partition reaches the cursor's offset.
     ///
-    /// Other partitions are not checked. If a peer is writing to the partition, the client may really be ahead of this
-    /// node. If nobody writes to the partition any more, there are no new messages to skip.
+    /// Other partitions are not checked. If a peer is writing to a partition, the client may really be ahead of this
+    /// node. If nobody writes to a partition any more, there are no new messages to skip.
     private func refusal(of start: ReadStart?, _ topic: TopicIndex, own: Origin) -> Refusal? {
         guard case .cursor(let cursor) = start else { return nil }
         let state = topics[topic]
@@ -288,8 +288,8 @@ extension Shard {
                 + "offset is \(state.delivered[partition]): subscribe without \"since\", or from the beginning")
     }
 
-    /// Marks a topic's messages up to `heads` as delivered, although this node will never receive them. The topic is a
-    /// memory topic, and the messages were published before the other nodes began to forward it to this node.
+    /// Marks a topic's messages up to `heads` as delivered. This matters for a memory topic: this node never receives
+    /// the messages that were published before the other nodes began to forward the topic.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
@@ -297,7 +297,7 @@ extension Shard {
         }
     }
 
-    /// Handles the log's answer about the start position in one topic.
+    /// Handles the result of asking the log where a subscription starts in one topic.
     func resolved(
         _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
         _ turn: inout Turn

@@ -132,8 +132,8 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[sessionIndex].connection
-        // Copy only the task out of the activation. Holding the whole activation here would make Swift copy its list of
-        // topics at the next change (copy-on-write).
+        // Copy only the task, not the whole `WildcardActivation`. A second reference to the activation's list of topics
+        // would make Swift copy that list at the next change (copy-on-write).
         guard let task = topicWork[activationOf: connection]?.task else { return nil }
         if topicWork[activationOf: connection]!.isGathering {
             let portion = topics.names.matching(
@@ -197,8 +197,8 @@ extension Shard {
         presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
     }
 
-    /// Starts to deliver a topic's messages to a new wildcard subscription. The messages were held back until the
-    /// subscribe reply was sent.
+    /// Called after the reply to a wildcard subscription has been sent. Starts to deliver the messages of one matching
+    /// topic, which were held back until now.
     private func release(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

@@ -9,7 +9,7 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// The number of entries in the client's `since` cursors that are charged to the session's limit during the setup.
+    /// How much the client's `since` cursors count towards the session's limit on cursor entries during the setup.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -37,7 +37,7 @@ package struct SubscribeTask {
     /// Whether the subscription needs neither a start position from the log nor a confirmation from other nodes.
     var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && group == nil }
 
-    /// The start position that was found for a topic; nil if the topic was created later.
+    /// The start position that the log returned for a topic; nil if the topic was created after the lookup.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
         guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
         return found.page
@@ -55,8 +55,8 @@ package struct SubscribeTask {
 
     /// The start position that the client asked for in a topic.
     ///
-    /// The client may have sent cursors, but none for this topic. The topic then starts at its oldest message, or at
-    /// the given time if `since` is `.recent`.
+    /// If the client sent cursors only for other topics, the subscription starts at this topic's oldest message. With
+    /// `.recent`, it starts at the time given in `since` instead.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

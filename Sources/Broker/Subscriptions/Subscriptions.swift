@@ -15,7 +15,7 @@ package struct Subscriptions {
     private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
     private var interests: Interests
 
-    /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm.
+    /// - Parameter interestLimit: how long a subscription waits for other nodes to confirm its announcement.
     package init(interestLimit: Duration, loops: Int) { interests = Interests(limit: interestLimit, loops: loops) }
 
     // MARK: Live subscriptions
@@ -48,8 +48,8 @@ package struct Subscriptions {
         return nil
     }
 
-    /// Removes and returns a live subscription. If other nodes forward messages for the subscription (`holdsInterest`),
-    /// the caller must release that interest.
+    /// Removes and returns a live subscription. If its `holdsInterest` is true, the caller must also call
+    /// `releaseInterest`, so that other nodes can stop forwarding its messages.
     mutating func remove(
         _ filter: TopicFilter, of sessionIndex: SessionIndex, _ sessions: inout Sessions
     ) -> Session.Subscription? {
@@ -123,8 +123,8 @@ package struct Subscriptions {
         return task
     }
 
-    /// Removes the task of a subscription that will not become live. Also withdraws the task's request that other nodes
-    /// forward messages.
+    /// Removes the task of a subscription that will not become live. If the task asked other nodes to forward messages,
+    /// withdraws that request.
     @discardableResult
     mutating func cancelTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = removeTask(id, &sessions, &turn) else { return nil }
@@ -132,23 +132,23 @@ package struct Subscriptions {
         return task
     }
 
-    /// Makes a subscription's setup wait until all nodes have confirmed this loop's announcements so far, such as that
-    /// of a new responder or group member.
+    /// Makes a subscription's setup wait until all nodes have confirmed everything that this loop has announced so far,
+    /// for example a new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[id]!.isAnnounced = true
         tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
-    /// Makes a subscription's setup wait until its queue group's record is durable. Returns an id, which the caller
-    /// must confirm at that point.
+    /// Makes a subscription's setup wait until its queue group's record is durable. When the record is durable, the
+    /// caller must end the wait by confirming the returned id.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[id]!.interest = announcement
         return announcement
     }
 
-    /// Marks a subscription that is being set up as no longer waiting for the confirmation `interest`. Returns false if
-    /// the setup has ended, or is waiting for something else.
+    /// Ends a task's wait for the confirmation `interest`. Returns false if the task no longer exists, or is waiting
+    /// for something else.
     mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
         guard tasks[id]?.interest == interest else { return false }
         tasks[id]!.interest = nil

@@ -32,7 +32,7 @@ struct TopicFeed {
         var snapshotThrough: UInt64 = 0
         /// Whether delivery must wait, because the reply to the subscription has to be sent first.
         var isHeld = false
-        /// The pending read; nil if there is none.
+        /// Whether a read for this topic is waiting in the connection's read queue.
         var read: ReadID?
         /// Whether a read is in the connection's queue.
         var isQueued = false

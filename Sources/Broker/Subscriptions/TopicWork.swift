@@ -30,7 +30,7 @@ struct TopicWork {
         var topics: LeftTopics
     }
 
-    /// How to find the topics that matched the wildcards from which the client has unsubscribed.
+    /// How to find the topics that are affected when a client unsubscribes from wildcards.
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
@@ -40,7 +40,7 @@ struct TopicWork {
 
     /// The remaining work of rechecking a session's read permissions.
     struct AccessCheck {
-        /// The topics that the session followed when the check began, excluding those already checked.
+        /// The topics that still have to be checked. Initially, these are all topics that the session follows.
         var followed: ArraySlice<TopicIndex>
         /// Whether the check also looks for newly readable topics that match the session's wildcards, and follows them.
         var offersTopics = true
@@ -53,7 +53,8 @@ struct TopicWork {
     private let topicsPerTurn: Int
     /// Whether the next round of work is scheduled.
     private var isScheduled = false
-    /// The queued jobs of each session. A running job is removed from the queue, but its session keeps its entry.
+    /// The queued jobs of each session. While a job runs, it is not in the queue, but the session stays in this
+    /// dictionary, so that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
     /// The progress of each ``Job/continueActivation`` job.
@@ -93,9 +94,9 @@ struct TopicWork {
 
     /// Queues a check of what a session may read.
     ///
-    /// The check is split into two jobs. The first drops topics that the session may no longer read. It goes to the
-    /// front of the queue, so that a client cannot delay a revocation by sending many requests. The second job goes to
-    /// the back, and follows newly readable topics that match the session's wildcards.
+    /// The check is split into two jobs. The first job stops following the topics that the session may no longer read.
+    /// This job goes to the front of the queue, so that a client cannot delay a revocation by sending many requests.
+    /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
     mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         // The new check replaces one that is still waiting, so that checks do not accumulate.
@@ -139,10 +140,10 @@ struct TopicWork {
         _modify { yield &activations[connection] }
     }
 
-    /// Called before a session starts to follow a topic. If a matching wildcard subscription is being activated, adds
-    /// the topic to it.
+    /// Called before a session starts to follow a topic. If a wildcard subscription of the session is still collecting
+    /// its topics and matches this one, adds the topic to that subscription.
     ///
-    /// - Returns: whether the topic's messages must be held back until the reply is sent.
+    /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     mutating func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {
         guard !activations.isEmpty, activations[connection]?.isGathering == true,
             activations[connection]!.task.filter.matches(name)

@@ -2,10 +2,10 @@ import Model
 
 /// A wildcard subscription that is becoming live, topic by topic.
 ///
-/// 1. The shard gathers the matching topics. The session gets a cursor in each topic that it does not follow yet, but
-///    the messages are held back.
-/// 2. The client receives the reply with these cursors.
-/// 3. The shard releases the messages of each topic.
+/// 1. The shard gathers the matching topics. The session starts to follow those that it does not follow yet, and gets a
+/// cursor in each. Their messages are held back.
+/// 2. The client receives the subscribe reply with these cursors.
+/// 3. The shard starts to deliver the messages, one topic after another.
 struct WildcardActivation {
     let task: SubscribeTask
     /// The presence options of the subscription that this one replaces.
@@ -18,8 +18,7 @@ struct WildcardActivation {
     /// The topics found so far for the wildcard. A topic is removed if the session stops following it. The set is empty
     /// once the subscribe reply has been sent.
     private var gathered: Set<TopicIndex> = []
-    /// How many of the wildcard's topics have started to deliver messages. Delivery starts only after the subscribe
-    /// reply, so the value is nil until then.
+    /// How many entries of `topics` have been released for delivery; nil until the subscribe reply is sent.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {
@@ -38,7 +37,7 @@ struct WildcardActivation {
         return true
     }
 
-    /// Removes a topic that the session no longer follows. Another topic may get its index.
+    /// Removes a topic that the session no longer follows, because its index may be reused for another topic.
     mutating func forget(_ topic: TopicIndex) { gathered.remove(topic) }
 
     /// Ends the search for topics that match the wildcard. Returns the topics to list in the subscribe reply.

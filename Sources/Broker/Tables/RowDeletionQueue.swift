@@ -1,9 +1,9 @@
 import Model
 
-/// The publishes to one table that are blocked by a row deletion. A deletion must first read the row, because the
-/// delete event includes the row's last value.
+/// The publishes to one table that are waiting for a row deletion. The delete event must include the row's last value,
+/// so a deletion first has to read the row from the log.
 ///
-/// Later publishes to the table wait too, so that they are sequenced in the order of their arrival.
+/// Later publishes to the table wait behind the deletion, so that all are sequenced in the order of their arrival.
 struct RowDeletionQueue {
     private struct Item {
         var draft: Draft
@@ -20,7 +20,7 @@ struct RowDeletionQueue {
 
     /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
-    /// How many publishes at the front of the queue may have their rows read at the same time.
+    /// Rows are read only for the first `readLimit` publishes in the queue. This limits the number of concurrent reads.
     private static let readLimit = 64
 
     private var items: [Item] = []
@@ -49,7 +49,7 @@ struct RowDeletionQueue {
         }
     }
 
-    /// Records that a read has started for the row of the publish at this queue index.
+    /// Records that the deletion at this queue index has started to read its row.
     mutating func markReading(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
 
     /// Stores the result of a read; nil if the row does not exist.

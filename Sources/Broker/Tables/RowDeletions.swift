@@ -20,7 +20,7 @@ package struct RowDeletions {
         queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)
     }
 
-    /// Reads the rows of a table that publishes are about to delete.
+    /// Starts to read the rows that the table's waiting publishes will delete.
     package mutating func readRows(of table: TopicName, _ topics: Topics, _ turn: inout Turn) {
         let generation = topics[table]?.definition.generation ?? 0
         for (index, key) in queues[table]?.readable ?? [] {
@@ -33,8 +33,8 @@ package struct RowDeletions {
         }
     }
 
-    /// Returns the publishes that no longer have to wait after a row was read. If the row was not found or could not be
-    /// read, it is deleted without its old value.
+    /// Handles the result of reading a row, and returns the publishes that no longer have to wait. If the row was not
+    /// found or the read failed, the deletion still proceeds, but its event lacks the row's last value.
     package mutating func rowRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName, _ sessions: inout Sessions
     ) -> PublishBatch {

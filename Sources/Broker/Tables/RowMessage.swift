@@ -3,9 +3,9 @@ import Model
 
 /// A publish to a table, interpreted as a row with a key and a value.
 ///
-/// The key is the `key` of the publish, or the `id` in the message. If the message has the form `{"type", "id",
-/// "attributes"}`, as in Daptin, the value is `attributes`. Otherwise, the value is the whole message. `null` deletes
-/// the row.
+/// The key is the `key` of the publish, or else the `id` in the message. The value is normally the whole message. But
+/// if the message has Daptin's form `{"type", "id", "attributes"}`, the value is `attributes`. Publishing `null`
+/// deletes the row.
 struct RowMessage {
     let key: String
     let payload: [UInt8]
@@ -33,8 +33,8 @@ struct RowMessage {
         }
         let isObject = view.kind == .object
         let id = isObject ? view["id"].flatMap(Self.identifier) : nil
-        // A row from a database is always stored whole. In such a row, "type", "id" and "attributes" may be ordinary
-        // column names.
+        // Never unwrap "attributes" from a row that comes from a database. There, "type", "id" and "attributes" may be
+        // ordinary column names.
         let isWrapped =
             !publish.isFromDatabase && isObject && id != nil && view["attributes"] != nil
             && view.members().allSatisfy {

@@ -35,8 +35,8 @@ extension Shard {
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
-    /// Whether a session may read a report about a schedule. Its user must be an admin, have created the schedule, or
-    /// be allowed to read every message of the schedule's topics.
+    /// Whether a session may read a report about a schedule. The session's user must be an admin, the schedule's
+    /// creator, or someone who may read every message in the schedule's topics.
     private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
         -> Bool
     {
@@ -52,13 +52,14 @@ extension Shard {
             guard let definition = topics[name].map({ topics.readDefinition(of: $0) }), definition.created < time else {
                 return false
             }
-            // The schedule may see rows or reports that are hidden from this user, and its result depends on them.
+            // Tables and the topic of schedule reports can hold messages that are hidden from this user. If the
+            // schedule uses such a topic, its report could reveal something about those messages.
             guard definition.kind == .stream, name.text != ScheduleReport.topic else { return false }
             return access.refusal(of: .read, on: name, definition, for: principal) == nil
         }
     }
 
-    /// Returns the delete event for clients that may no longer read a row.
+    /// Returns the delete event that a client receives when it loses read access to a row.
     static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
         let record = item.record
         let end = Message(
@@ -116,7 +117,7 @@ extension Shard {
         }
     }
 
-    /// Returns a page without the messages that the session may not read.
+    /// Returns a copy of `page` with only the messages that the session may read.
     func readable(_ page: TopicPage, rowsOnly: Bool, _ sessionIndex: SessionIndex) -> TopicPage {
         var page = page
         page.messages.removeAll { item in
@@ -126,8 +127,8 @@ extension Shard {
         return page
     }
 
-    /// Returns a description without the statistics that would reveal the number or size of hidden messages. Users who
-    /// may monitor the node see all statistics.
+    /// Returns a topic's description as the session may see it. If the topic can have hidden messages, its message
+    /// count and size are reported as 0. Admins and users who may monitor the node see the real values.
     func readable(_ description: TopicDescription, _ sessionIndex: SessionIndex) -> TopicDescription {
         guard description.statistics.isRestricted || description.definition.name.text == ScheduleReport.topic,
             access.monitoringRefusal(for: sessions[sessionIndex].principal) != nil,

@@ -41,9 +41,8 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, standIn(for: name, principal), for: principal) == nil
         else { throw refusalOfMissing(name, action, for: principal) }
-        // If a client has delegated rights, only its protocol checks what it may do, so the client can create topics
-        // with any names. To leave room for other clients, it may create topics only until half of the topic limit is
-        // reached.
+        // A client with delegated rights is checked only by its protocol's own access rules, so it could create topics
+        // with any names. To leave room for other clients, only half of the topic limit applies to such a client.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -117,8 +116,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Resumes listing topics. Returns false if the session has scanned its maximum number of names, and must pause to
-    /// let other sessions run.
+    /// Continues to list topics. Returns false if the listing is not finished: the session has scanned as many names as
+    /// it may at one time, and must pause to let other sessions run.
     func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Bool
     {
@@ -276,8 +275,8 @@ extension Shard {
         if !access.isAdmin(principal), defaultOwner != principal.user,
             let refusal = refusalOfCreatingForOther(create, preview, principal)
         {
-            // Some clients always try to create their topic, and expect `topicExists` if it is already there. Reveal
-            // this only to clients that may read or write the topic.
+            // Some clients always try to create their topic, and expect `topicExists` if it is already there. Send that
+            // error only to clients that may read or write the topic, because it reveals that the topic exists.
             guard let existing = topics[create.name]?.definition else { return refusal }
             let mayUse = [AccessAction.read, .write].contains {
                 access.refusal(of: $0, on: create.name, existing, for: principal) == nil
@@ -300,9 +299,9 @@ extension Shard {
         return nil
     }
 
-    /// Checks a request to create a topic for which the configuration names another user as the owner. The client may
-    /// create only what a first publish would create: a stream with the configured settings. The client must also be
-    /// allowed to publish to that stream.
+    /// Checks a request to create a topic that, according to the configuration, belongs to another user. The client may
+    /// create only the kind of topic that a first publish would create: a stream with the configured settings. The
+    /// client must also be allowed to publish to that stream.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {
@@ -339,8 +338,7 @@ extension Shard {
     private static let tableRetention = Refusal.notSupported(
         "a table keeps the newest version of each row, and nothing else: leave \"retention\" out")
 
-    /// Records the action in the audit log, and sends the reply when the peers have confirmed the write and it is
-    /// on disk.
+    /// Records the action in the audit log. Sends the reply once the write is on disk and the peers have confirmed it.
     private func auditAndAcknowledge(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply

@@ -25,11 +25,11 @@ extension Shard {
         joinWaiting(topic, &turn)
     }
 
-    /// Updates a topic's definition. This happens when its settings change, or when two nodes created the topic
-    /// concurrently and the other creation wins.
+    /// Updates a topic's definition. This happens when the topic's settings change. It also happens when two nodes
+    /// create the topic concurrently, and the winning definition replaces the one that this node had.
     ///
-    /// Sessions that lose read access stop following the topic. Sessions that gain it start following the topic if they
-    /// have a matching wildcard.
+    /// Sessions that lose read access stop following the topic. Sessions that gain read access start following it if
+    /// they have a matching wildcard.
     private func change(
         to definition: TopicDefinition, _ turn: inout Turn
     ) {

@@ -3,12 +3,14 @@ import Model
 /// Defers the reply to a topic's creation, change or deletion until the reachable peers have confirmed it.
 ///
 /// Every node writes to the registry without asking the others, so a concurrent write on a peer can override a write on
-/// this node. A client must not be told that it has a private topic if another client's concurrent creation or change
-/// of permissions has won.
+/// this node. Without the wait, a client could be told that its topic is private, although another client's write has
+/// won and set different permissions.
 ///
-/// A write is confirmed when every reachable peer has it, and this node has every registry record that those peers
-/// wrote before they received it. From then on, all nodes check permissions against the write, and no concurrent write
-/// can still arrive.
+/// A write is confirmed when both of these are true:
+/// - Every reachable peer has received the write.
+/// - This node has every registry record that each of those peers wrote before receiving the write.
+///
+/// From then on, all nodes check permissions against the write, and no concurrent write can still arrive.
 ///
 /// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
 /// confirms all writes that were made before the round began.
@@ -19,10 +21,10 @@ struct TopicConfirmations {
     /// For each connection and topic, the latest write that has not been answered yet. If a connection overrides its
     /// own earlier write, that is not a conflict.
     private var latest: [Key: Write] = [:]
-    /// For each connection and topic in `latest`: another client has overridden the connection's writes up to this
-    /// local sequence number.
+    /// The local sequence number of the last write that another client has overridden, for each key in `latest`. The
+    /// earlier writes with that key count as overridden too.
     private var overriddenThrough: [Key: UInt64] = [:]
-    /// The peers that did not confirm a round in time, and until when rounds do not wait for them.
+    /// The peers that did not confirm a round in time. New rounds skip each of these peers until the given time.
     private var lagging: [NodeID: MonotonicTime] = [:]
 
     /// After this time, a round ends without the peers that have not confirmed it.
@@ -41,7 +43,7 @@ struct TopicConfirmations {
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
 
-        /// Whether the topic is as this write has left it. A deletion cannot be overridden.
+        /// Whether the topic's current definition, `actual`, still matches this write. Always true for a deletion.
         fileprivate func isInEffect(in actual: TopicDefinition?) -> Bool {
             if case .topicDestroyed = reply { return true }
             guard let actual else { return false }
@@ -90,18 +92,18 @@ struct TopicConfirmations {
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
-    /// Handles a probe that could not be delivered. Stops waiting for the peer if its build may be too old to read
-    /// probes.
+    /// Handles a probe that could not be delivered. If the cluster has a node that is too old to read probes, the round
+    /// stops waiting for this probe's peer.
     ///
     /// If all nodes can read probes, the round keeps waiting. The probe may have been lost because the queue to the
-    /// peer is full. Any client can fill that queue, so a full queue must not be a way to skip the confirmation.
+    /// peer is full. Any client can fill that queue, and must not be able to skip the confirmation that way.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
         turn.schedule(.topicConfirmations, at: .zero)
     }
 
-    /// Begins a round, or continues the current one. Returns the writes of a round that has ended.
+    /// Begins a round, or continues the current one. If the round ends, returns its writes; otherwise an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? beginRound(on: loop, peers, ledger, &turn)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
@@ -156,14 +158,15 @@ struct TopicConfirmations {
 }
 
 extension TopicDefinition {
-    /// Whether both topics have the same fixed properties. If two nodes create equal topics, both requests succeed.
+    /// Whether both definitions agree in the properties that are fixed at creation. This lets both requests succeed if
+    /// two nodes create the same topic with equal definitions.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
     }
 }
 
 extension Refusal {
-    /// The refusal of a write to the registry that another client's write has overridden.
+    /// The error for a client whose registry write was overridden by another client.
     package static func changedConcurrently(_ name: TopicName) -> Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
@@ -175,7 +178,7 @@ package struct RegistryProbe: Equatable, Sendable {
     let peer: NodeID
     let position: UInt64
 
-    /// The answer of the node that owns `ledger`.
+    /// Builds the answer to this probe. Runs on the peer, with the peer's `ledger`.
     func answer(from ledger: any Ledger) -> RegistryProgress {
         // Check for the sender's records first, and read this node's position afterwards. That position then covers
         // everything that this node wrote before it received the sender's records.

@@ -70,8 +70,8 @@ struct TopicNames {
             }
         }
         // For the filter "a/#", start the search at a string that sorts just before "a/". Starting at "a/" itself could
-        // miss names: Unicode can encode the same text in several ways, and Swift may then sort a name before its
-        // prefix.
+        // miss names: Unicode can encode the same text in several ways, so Swift may sort a name that begins with "a/"
+        // before "a/" itself.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

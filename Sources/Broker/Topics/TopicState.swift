@@ -2,8 +2,8 @@ import Model
 
 /// What one event loop knows about a topic.
 ///
-/// Every loop has this for every topic, so it must stay small. Data that is needed only while a topic has readers is
-/// kept in `Audience`.
+/// Every loop has a `TopicState` for every topic, so the type must stay small. Data that is needed only while a topic
+/// has readers is kept in `Audience`.
 struct TopicState {
     var definition: TopicDefinition
     /// nil while nobody on this loop reads the topic.
@@ -13,12 +13,12 @@ struct TopicState {
     /// The local sequence number of the last change to the topic's retained message; 0 if there was none since the node
     /// started.
     var retainedSequence: UInt64 = 0
-    /// The last offset of each partition that this loop has delivered.
+    /// For each partition, the last offset that this loop has delivered.
     var delivered: Heads
     /// Whether read access must be checked for each message. This is true for reports about schedules, and for tables
     /// in which some rows are visible only to certain readers.
     var isRestricted: Bool
-    /// Whether messages are delivered with their numbers. See ``NumberedHistory``.
+    /// Whether each delivered message carries its number in this node's order of arrival. See ``NumberedHistory``.
     var isNumbered = false
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
@@ -39,13 +39,13 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. The check ignores partitions that the cursor marks
-    /// as completely read with a summary entry.
+    /// Whether this loop has delivered every message up to `cursor`. Partitions that a summary entry in the cursor
+    /// marks as completely read are not checked.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
 
-    /// Whether `cursor` contains everything that this loop has delivered.
+    /// Whether `cursor` is at or past every message that this loop has delivered.
     func isCovered(by cursor: Cursor) -> Bool { delivered.isCovered(by: cursor) }
 }
 
@@ -96,8 +96,8 @@ extension TopicState {
 
     var hasSelective: Bool { audience?.value.selective.isEmpty == false }
 
-    /// The offsets of messages that were not delivered, such as duplicates. The receivers in `list` have not been told
-    /// about these offsets yet.
+    /// The offsets of messages that this loop skipped instead of delivering, such as duplicates. The receivers in
+    /// `list` have not been told about these offsets yet.
     var silent: Cursor {
         get { audience?.value.silent ?? Cursor() }
         _modify { yield &editedAudience.silent }

@@ -19,14 +19,15 @@ package struct Topics {
     private var followed: Set<TopicIndex> = []
     /// The topics whose catch-up buffers may hold messages.
     private var buffered: Set<TopicIndex> = []
-    /// An upper bound for the total size of the catch-up buffers, in bytes. It does not shrink when a reader leaves.
+    /// An upper bound for the total size of the catch-up buffers, in bytes. It can be too high, because it is not
+    /// reduced when a reader leaves.
     private var bufferedBytes = 0
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
     private var listCount: UInt32 = 0
     /// The last local sequence number that this loop has delivered.
     package var deliveredThrough: UInt64
-    /// The changes to topics that wait for the confirmation of the peers.
+    /// The topic creations, changes and deletions that the peers have not confirmed yet.
     var confirmations = TopicConfirmations()
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }
@@ -63,7 +64,7 @@ package struct Topics {
         if self[topic].followerCount == 0 { followed.remove(topic) }
     }
 
-    /// Adds a topic whose messages up to `heads` have been delivered.
+    /// Adds a topic. Its messages up to `heads` count as already delivered.
     @discardableResult
     package mutating func insert(_ definition: TopicDefinition, heads: Cursor) -> TopicIndex {
         precondition(indexes[definition.name] == nil, "a topic is added once")
@@ -120,7 +121,8 @@ package struct Topics {
 
     /// Removes one receiver from the topic's list of live receivers.
     ///
-    /// - Returns: the list, and whether it is now empty. An empty list can be reused for another topic.
+    /// - Returns: the list's id, and whether the list is now empty. The id of an empty list can be reused for another
+    ///   topic.
     package mutating func removeFromList(of topic: TopicIndex) -> (list: ListID, isDropped: Bool) {
         guard let list = self[topic].list else { preconditionFailure("a topic with live receivers has a list") }
         self[topic].listedCount -= 1
@@ -135,10 +137,10 @@ package struct Topics {
 
     package mutating func removeReader(of topic: TopicIndex) { self[topic].removeReader() }
 
-    /// Keeps a message for the topic's readers, if there are any.
+    /// Adds a message to the topic's catch-up buffer, if anyone is reading the topic from the log.
     ///
-    /// If all buffers together exceed their limit, they are all emptied. This frees the memory held for readers that
-    /// have stalled. The other readers can still catch up, because the buffers of busy topics refill at once.
+    /// If the buffers of all topics together exceed their limit, they are all emptied. This frees the memory held for
+    /// stalled readers. Active readers can still catch up, because the buffers of busy topics refill quickly.
     mutating func appendToRecent(_ item: Sequenced, of topic: TopicIndex, within settings: ShardSettings) {
         guard self[topic].hasReaders else { return }
         bufferedBytes += self[topic].appendToRecent(item, within: settings)
@@ -148,10 +150,10 @@ package struct Topics {
         (buffered, bufferedBytes) = ([], 0)
     }
 
-    /// Returns the topic definition whose permissions decide who may read a topic.
+    /// Returns the definition to use when checking who may read a topic.
     ///
-    /// A dead-letter topic uses the current permissions of its source topic. If the source was deleted or recreated,
-    /// the dead-letter topic uses its own.
+    /// This is normally the topic's own definition. A dead-letter topic uses the current definition of its source topic
+    /// instead, unless the source was deleted or recreated.
     func readDefinition(of state: TopicState) -> TopicDefinition {
         guard let name = state.name.deadLetterSource,
             let source = self[name]?.definition,

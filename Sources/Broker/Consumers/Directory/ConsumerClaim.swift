@@ -56,8 +56,8 @@ struct ConsumerClaim {
 
     /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.
     ///
-    /// The client with more rights wins, so that a client with a weaker token cannot block it. If neither has more
-    /// rights, the later claim wins.
+    /// The claim whose client has more rights wins, so that a weak token cannot block a stronger one. If neither client
+    /// has more rights, the later claim wins.
     func beats(_ other: ConsumerMessage.Inquiry) -> Bool {
         if let own = inquiry.rights, let rival = other.rights {
             if own.exceeds(rival) { return true }

@@ -3,28 +3,28 @@ import Model
 /// Decides who holds each consumer, stores the consumers' records, and publishes their will messages. The *holder* of a
 /// consumer is the connection that has opened it. One event loop of each node runs the directory.
 ///
-/// To open a consumer, the directory asks all reachable nodes for the consumer's record (``ConsumerClaim``). If the
-/// consumer is open on one of these nodes, that node first takes the consumer away from its holder. That node then
-/// answers with the final record.
+/// To open a consumer, the directory asks all reachable nodes for the consumer's record (``ConsumerClaim``). If one of
+/// these nodes has the consumer open, it takes the consumer away from the holder, and then answers with the up-to-date
+/// record.
 ///
 /// If a client lacks the rights for a consumer (``ConsumerRights``), the directory leaves that consumer untouched and
-/// redirects the client to a separate consumer. If the directory refused instead, an MQTT client whose rights were
-/// reduced could no longer use its client id.
+/// redirects the client to a separate consumer. A refusal would mean that an MQTT client could no longer use its client
+/// id after losing some rights.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// How much opening a consumer raises the *term* of its record, at least. The term is a version number: the record
-    /// with the highest term wins. A cleanup raises the term by only 1. So if one node opens a consumer while another
-    /// node cleans it up, the opening node wins.
+    /// Opening a consumer raises the *term* of its record by at least this amount. The term is a version number: the
+    /// record with the highest term wins. A cleanup raises the term by at most 1. So if one node opens a consumer while
+    /// another node cleans it up, the opening node wins.
     private static let termStep: UInt64 = 256
-    /// How many inquiries from other nodes about one consumer can wait for an answer. Further inquiries are rejected:
-    /// their answer has `isTaken` set.
+    /// The maximum number of waiting inquiries from other nodes, per consumer. Further inquiries are rejected at once,
+    /// with an answer that has `isTaken` set.
     private static let inquiryLimit = 64
-    /// A user cannot create stored consumers while the user's debt in the ``WriteBudget`` takes longer than this to pay
-    /// off. The limit is needed because a new consumer is cheap to open, but its record can be large when it is closed,
-    /// and closing cannot be refused.
+    /// Limits a user's debt in the ``WriteBudget``. If paying off the debt would take longer than this, the user cannot
+    /// create stored consumers. A new consumer is cheap to open, but closing it can write a large record. The node
+    /// cannot refuse to close a consumer, so it refuses to create new ones.
     private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
@@ -35,8 +35,8 @@ struct ConsumerDirectory {
     private var peers = Peers()
     private var holders: [ConsumerKey: Holder] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
-    /// Inquiries from other nodes that must wait, either until a connection on this node has released the consumer, or
-    /// until `$consumers` has been loaded.
+    /// Inquiries from other nodes that cannot be answered yet. They wait until the table `$consumers` is loaded and no
+    /// connection on this node holds the consumer.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     /// The users who have connected members in each group.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
@@ -113,8 +113,8 @@ struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can make this node write a row. The shard delivers the directory's writes after it has run the
-        // reviews, so schedule a review.
+        // Merging can make this node write a row, and the shard must then deliver that write. The shard does so
+        // whenever the review timer has fired, so start that timer.
         reviews.wakeSoon(&turn)
     }
 
@@ -126,9 +126,9 @@ struct ConsumerDirectory {
     /// Records the new rights of the connection that holds a consumer. If the connection has lost any rights, the
     /// record keeps the old rights, because the consumer's subscriptions may need them.
     ///
-    /// The rights of a separate consumer (``ConsumerRights/separateKey(for:)``) never change. Only clients with exactly
-    /// its original rights are redirected to it. If the consumer required more rights, none of those clients could open
-    /// it.
+    /// The rights of a separate consumer (``ConsumerRights/separateKey(for:)``) never change. The directory redirects
+    /// clients to that consumer only if they have exactly the rights that it was created with. Raising its rights would
+    /// lock all of those clients out.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -136,7 +136,7 @@ struct ConsumerDirectory {
         holders[key]!.record.rights = rights
     }
 
-    /// The record of a consumer that exists, as far as this node knows.
+    /// The consumer's record as far as this node knows; nil if the consumer does not exist or has ended.
     private func liveRecord(of key: ConsumerKey) -> ConsumerRecord? {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
@@ -182,12 +182,13 @@ struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
-    /// Charges a user for the record that opening a consumer will store. Returns false if the user must wait.
+    /// Charges the user's ``WriteBudget`` for the record that is written when a consumer is opened. Returns false if
+    /// the user must wait.
     private mutating func chargeOpening(
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // A client that already has a separate consumer is charged when it opens that one.
+        // If the client already has a separate consumer, it will be redirected there. It is charged after the redirect.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -255,7 +256,8 @@ struct ConsumerDirectory {
     /// Returns why there is no room for a record; nil if there is room.
     ///
     /// A group's record counts towards the quota of one user. If that quota is full, the record is charged to another
-    /// user in the group. Otherwise, one user with a full quota could keep the group from starting or saving.
+    /// user in the group. Without this fallback, one user with a full quota could keep the group from starting or
+    /// saving.
     private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
         guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
         var moved = record
@@ -329,8 +331,8 @@ struct ConsumerDirectory {
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
-        // A majority is needed only to read or store a position. A consumer that does neither can be opened on either
-        // side of a network partition.
+        // A majority is needed only to read or store the consumer's position. If the consumer needs neither, it can be
+        // opened even on the minority side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
         guard hasMajority || !needsMajority else {
             guard claim.isOverdue(at: turn.now.monotonic) else { return }
@@ -360,8 +362,8 @@ struct ConsumerDirectory {
         if !request.resumes { previous?.expiry = .zero }
         if previous != nil { try applyDeadlines(to: &previous!, at: now) }
         if previous?.status == .ended { previous = nil }
-        // Base the term (the record's version) on the clock. It then keeps increasing even if all earlier records of
-        // this consumer have been cleared.
+        // Derive the term (the record's version number) from the clock. This way, the new term is higher than earlier
+        // terms even if all earlier records of this consumer have been deleted.
         let term = max(UInt64(clamping: now.milliseconds) &* Self.termStep, (newest?.version.term ?? 0) + Self.termStep)
         var record = ConsumerRecord(
             key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
@@ -407,8 +409,8 @@ struct ConsumerDirectory {
         reviews.append(group, &turn)
     }
 
-    /// Checks whether consumers need a cleanup. Each call takes a limited number of the consumers that have changed or
-    /// have reached a deadline.
+    /// Checks whether consumers need a cleanup. A consumer is due for this check when its record changes or it reaches
+    /// a deadline. Each call checks only a limited number of consumers.
     mutating func reviewsAreDue(_ turn: inout Turn) {
         for key in reviews.removeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
             review(key, &turn)
@@ -434,7 +436,7 @@ struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
-    /// When a consumer without a connection must next be updated; nil if no update is needed.
+    /// The time at which the record of a disconnected consumer needs its next cleanup; nil if it needs none.
     private func nextDeadline(of record: ConsumerRecord, at now: WallTime) -> WallTime? {
         guard record.status != .ended else { return nil }
         if record.key.isGroup { return isInUse(record.key) ? nil : now }

@@ -23,7 +23,7 @@ package enum ConsumerKey: Hashable, Sendable {
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
     /// Orders the records of a consumer. The *term* is a number that increases each time a connection opens the
-    /// consumer. So a late write on behalf of an earlier connection has no effect.
+    /// consumer. A late write for an earlier connection has a lower term, so it has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -35,7 +35,7 @@ package struct ConsumerRecord: Sendable {
     }
 
     enum Status: UInt8 {
-        /// A connection holds the consumer, on the node that wrote this record.
+        /// A connection holds the consumer. That connection is on the node that wrote this record.
         case held
         case released
         /// The consumer has expired or was discarded. The record is a tombstone: it keeps older records from taking
@@ -56,8 +56,9 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     var will: StoredWill?
     var snapshot = ConsumerSnapshot()
-    /// The rights of the last connection that held the consumer; nil for a group, and in records that earlier builds
-    /// wrote. The rights are encoded after all other fields, so that earlier builds ignore them.
+    /// The rights of the connection that last held the consumer. Nil if the consumer belongs to a group, or if an
+    /// earlier build wrote the record. The rights are encoded after all other fields, so that earlier builds ignore
+    /// them.
     var rights: ConsumerRights?
 
     /// The approximate size in bytes.
@@ -73,10 +74,10 @@ package struct ConsumerRecord: Sendable {
     }
 }
 
-/// The part of a consumer's record that comes from the open consumer, rather than from the directory.
+/// The part of a consumer's record that the consumer itself supplies. ``ConsumerDirectory`` fills in the rest.
 package struct ConsumerSnapshot: Sendable {
-    /// The groups that the consumer has subscribed to. These groups keep their messages for as long as the consumer
-    /// exists.
+    /// The groups that the consumer has subscribed to. As long as the consumer exists, these groups keep their
+    /// messages.
     var groups: [ConsumerKey] = []
     /// An encoded ``ConsumerProgress``; empty for a new consumer.
     var progress: [UInt8] = []
@@ -87,7 +88,7 @@ struct StoredWill: Sendable {
     /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration
-    /// The generation of the topic for which the permission was checked.
+    /// The topic's generation at the time when the permission to publish was checked.
     let generation: UInt32
 
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.

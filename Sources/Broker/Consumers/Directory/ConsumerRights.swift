@@ -6,8 +6,8 @@ import Model
 /// must not be able to read, take over or discard the user's other consumers. So each consumer remembers the claim of
 /// the last connection that held it.
 ///
-/// Roles and groups are not remembered. They change for all of a user's clients, and such a change must not make the
-/// user lose the messages that wait in the user's consumers.
+/// A consumer does not remember the user's roles and groups. A change to those affects all of the user's clients at
+/// once, and must not lock the user out of the messages that wait in the consumers.
 ///
 /// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
 /// is usually enough.
@@ -15,7 +15,7 @@ struct ConsumerRights: Equatable, Sendable {
     /// Empty if the token has no claim.
     let encoded: [UInt8]
 
-    /// Whether these rights allow all reading, writing and consuming that `other` allows.
+    /// Whether these rights allow everything that `other` allows. Only `read`, `write` and `consume` are compared.
     func includes(_ other: ConsumerRights) -> Bool {
         if self == other || encoded.isEmpty { return true }
         guard let own = claim(), let other = other.claim() else { return false }
@@ -27,9 +27,9 @@ struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// The client may do so if it has all rights of the last connection that held the consumer. Otherwise, it must have
-    /// the rights that are needed for the consumer's subscriptions and for its will message. This second check uses the
-    /// stored subscriptions, so it fails if none are stored.
+    /// The client may do so if it has all rights of the last connection that held the consumer. A client that lacks
+    /// some of those rights must have the rights that the consumer's subscriptions and will message need. If the record
+    /// lists no subscriptions, such a client is refused.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Records of earlier builds contain no rights.
         guard let rights = record.rights, !includes(rights) else { return true }
@@ -47,9 +47,9 @@ struct ConsumerRights: Equatable, Sendable {
             && allows(.write, record.will.map { [TopicFilter($0.draft.topic)] } ?? [])
     }
 
-    /// The key of the separate consumer that a client gets if it may not open the consumer `key`. Only clients with
-    /// exactly these rights use it. Returns nil if `key` belongs to a group, or to a consumer that is already a
-    /// separate one.
+    /// If a client may not open the consumer `key`, it gets a separate consumer instead. Returns the key of that
+    /// separate consumer, which only clients with exactly these rights use. Returns nil if `key` identifies a group, or
+    /// if `key` is itself a result of this method.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
         // This byte never occurs in UTF-8, so no client can choose the resulting name.
         let separator: UInt8 = 0xFF

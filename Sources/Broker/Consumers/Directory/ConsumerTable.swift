@@ -7,7 +7,7 @@ import Model
 /// cleared row is then reused for another consumer. This keeps the table from growing with every consumer name that was
 /// ever used.
 struct ConsumerTable {
-    /// An existing consumer can always save a record up to this size in bytes, even if the storage limit is reached.
+    /// An existing consumer can always save a record of at most this many bytes, even if the storage limit is reached.
     private static let smallRecord = 4_096
     private static let creation = TopicCreation(
         name: .consumers, kind: .table, durability: .disk, owner: "$node", groups: [],
@@ -26,7 +26,8 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// Consumers whose records or references have changed since ``drainChangedKeys()``.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. A group's consumer also counts as
+    /// changed when its entry in `references` changes.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {
@@ -58,8 +59,8 @@ struct ConsumerTable {
         return changed
     }
 
-    /// Why there is no room for a record; nil if there is room. A user who is not an admin may use at most half of the
-    /// cluster's limits (number of consumers, and bytes).
+    /// Returns an error if there is no room for the record, and nil otherwise. The cluster limits both the number of
+    /// consumers and their total size. A user who is not an admin may use at most half of each limit.
     func refusal(of record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
         let before = self[record.key]
         let own = isAdmin ? Usage() : usageOfAccounts[record.account] ?? Usage()
@@ -80,7 +81,8 @@ struct ConsumerTable {
         write(record, to: ownRow(of: record.key) ?? unusedRow())
     }
 
-    /// When this node can clear its row for a consumer; nil if there is no such row, or if the row is still needed.
+    /// The time from which this node may clear its row for a consumer; nil if it has no such row, or still needs the
+    /// row.
     ///
     /// The record of an ended consumer acts as a tombstone: it keeps older records from taking effect again. The
     /// tombstone is needed as long as another row holds an older record. It is also kept for at least `grace`, because
@@ -121,7 +123,8 @@ struct ConsumerTable {
 
     // MARK: Merging
 
-    /// Applies the newest version of a row. The version was written by another node, or by this node before a restart.
+    /// Applies the newest version of a row. Either another node wrote that version, or this node did before it
+    /// restarted.
     mutating func merge(row: String, value: [UInt8]) {
         // Before a crash, this node may have sent a version of the row to a peer without storing it on its own disk.
         // The peer now sends that old version back. It must not replace what this node has written since the restart.

@@ -5,8 +5,8 @@ struct ConsumerTableLoader {
     private let settings: ShardSettings
     private var cursor = Cursor()
     private var after: UInt64 = 0
-    /// For each row, the rank (position in the version order) of the newest version seen so far. It is needed because a
-    /// page from the log can contain an older version than one that has already arrived live.
+    /// For each row, the rank of the newest version seen so far. A newer version has a higher rank. New writes keep
+    /// arriving while the log is read, so the log can return an older version after a newer one has arrived.
     private var ranks: [String: RowRank] = [:]
     private(set) var isFinished = false
 

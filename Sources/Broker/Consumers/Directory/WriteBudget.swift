@@ -1,17 +1,17 @@
 import Model
 
-/// Limits the rate at which each user makes this node store large consumer records.
+/// A per-user rate limit on the large consumer records that this node writes.
 ///
 /// A tiny request can make every node store a whole record. So each user has a token bucket of bytes. A write is
 /// charged even if the bucket is empty. The user is then in *debt*, and the caller slows the user down.
 struct WriteBudget {
-    /// This many bytes of each record are free, so ordinary consumers are never slowed down.
+    /// The first `freeBytes` bytes of each record are not charged, so ordinary consumers are never slowed down.
     static let freeBytes = 4_096
     private static let bytesPerSecond = 4 << 20
-    /// The size of the bucket, as the time that it takes to fill.
+    /// The capacity of a bucket, expressed as the time that an empty bucket needs to fill.
     private static let burst: Duration = .seconds(4)
-    /// Full buckets are removed when the number of buckets reaches a threshold. The threshold is twice the number that
-    /// remained after the last cleanup, but at least this value.
+    /// The lowest value of `cleanupCount`. When the number of buckets reaches `cleanupCount`, the full buckets are
+    /// removed. `cleanupCount` is then set to twice the number of remaining buckets.
     private static let cleanupMinimum = 64
 
     /// When each user's bucket will be full again.

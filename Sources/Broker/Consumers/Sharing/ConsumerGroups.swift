@@ -4,10 +4,10 @@ import Model
 struct ConsumerGroups {
     private var groups: [ConsumerKey: ConsumerGroup] = [:]
     private var groupsOfMembers: [String: ConsumerKey] = [:]
-    /// The group of each member on this loop, and when it joined.
+    /// For each member on this loop: its group, and the time when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// The members that have just joined on this loop. They stay here until their announcements, which go to all loops,
-    /// have also arrived at this loop. They already count towards the member limit.
+    /// The members that have just joined on this loop. They already count towards the member limit. A member's
+    /// announcement goes to all loops, including this one. When it arrives here, the member leaves this list.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
     /// Includes the members that are joining.
@@ -30,7 +30,7 @@ struct ConsumerGroups {
         return total < limit + reserve(beyond: limit, forUserWith: own)
     }
 
-    /// Announces a member that is on this loop. Also called again when the member's permissions change.
+    /// Announces a member that is on this loop. Call this when the member joins, and whenever its permissions change.
     mutating func announce(_ key: PresenceKey, in group: ConsumerKey, user: String, state: [UInt8], _ turn: inout Turn)
     {
         let since = announced[key]?.since ?? turn.now.wall
@@ -55,7 +55,7 @@ struct ConsumerGroups {
         if joining[group]?.total == 0 { joining[group] = nil }
     }
 
-    /// Applies an announcement from any node. Returns the group that it has changed.
+    /// Applies an announcement from any node. Returns the key of the affected group.
     mutating func apply(_ event: PresenceEvent, _ turn: inout Turn) -> ConsumerKey? {
         let name = event.key.connection
         guard event.what != .left, let member = SharingMember(event) else {
@@ -83,12 +83,12 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The topics that are postponed until a member that may consume them has room. Each key is the
-    /// ``SharingMember/rights`` of such a member.
+    /// The postponed topics. Each waits until a member that may consume it has room for a message. A topic is listed
+    /// under the ``SharingMember/rights`` of the members that it waits for.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The postponed topics for which ``waiting`` may not list every member that could consume them, because the
-    /// members have too many different rights. A timer retries these topics, because the listed members may never have
-    /// room again.
+    /// The postponed topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys, so it
+    /// can miss some members that may consume the topic. Without the timer, the topic could wait forever although one
+    /// of those members has room.
     private var polled = ArrivalList<TopicName>()
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
@@ -114,7 +114,7 @@ struct ConsumerGroup {
 
     func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
 
-    /// The permissions of any member that meets a condition.
+    /// Returns the principal of one member for which `isIncluded` is true; nil if there is no such member.
     func principal(where isIncluded: (Principal) -> Bool) -> Principal? {
         members.values.first { isIncluded($0.principal) }?.principal
     }
@@ -198,13 +198,12 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// Members with equal rights form one class. When a topic is postponed, the group tracks which classes may consume
-    /// it, but at most this many.
+    /// The maximum number of keys under which ``waiting`` lists one topic. Members with equal rights share a key.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
 
-    /// Whether a member has room for a message and meets a condition.
+    /// Whether at least one member has room for a message and satisfies `isIncluded`.
     func hasFreeMember(avoiding nodes: Set<NodeID>, where isIncluded: (SharingMember) -> Bool) -> Bool {
         members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
@@ -231,8 +230,8 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Removes and returns the postponed topics that can continue. Members with equal rights form one class. For each
-    /// class in which a member has room again, the result contains one topic.
+    /// Removes and returns the postponed topics that can continue because a member has room again. Returns at most one
+    /// topic for each key of ``waiting``, that is, for each set of members with equal rights.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

@@ -1,7 +1,7 @@
 import DequeModule
 import Model
 
-/// An event loop's queue of the messages that the dispatchers and the members of consumer groups send to each other.
+/// An event loop's queue for the messages between the dispatchers of consumer groups and their members.
 ///
 /// Processing one of these messages can add another to the queue, so the loop pauses regularly. Without pauses, the
 /// loop would not check its sockets until all groups had delivered their backlogs.
@@ -11,18 +11,18 @@ package struct GroupInbox {
     /// What the inbox has done with a message.
     package enum Outcome {
         case queued
-        /// The inbox has no room for a message to a member. The caller must send `answer` to the dispatcher, which then
-        /// tries again after a short pause.
+        /// The message was for a member, and the inbox has no room for it. The caller must send `answer` to the
+        /// dispatcher, which then tries again after a short pause.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)
-        /// The inbox has no room for a member's answer. The dispatcher delivers the unanswered message again after the
-        /// ack timeout.
+        /// The message was a member's answer, and the inbox has no room for it. The dispatcher gets no answer, so it
+        /// repeats the delivery after the ack timeout.
         case dropped
     }
 
     /// The maximum number of messages. Messages to members are declined once the inbox is half full, so that there is
     /// room for the members' answers.
     private let countLimit: Int
-    /// Messages to members are declined once their payloads have reached this size, in bytes.
+    /// Messages to members are declined once the payloads in the inbox add up to this many bytes.
     private let byteLimit: Int
     /// How many messages the loop processes between two pauses, at most.
     private let portion: Int
@@ -56,7 +56,8 @@ package struct GroupInbox {
         return message
     }
 
-    /// Counts a processed message. Returns whether a pause starts; the caller must then call ``endPause()`` later.
+    /// Counts a processed message. Returns true if the loop must now pause. In that case, the caller must call
+    /// ``endPause()`` later.
     package mutating func count(isTurnOver: Bool) -> Bool {
         countSincePause += 1
         isPaused = isTurnOver || countSincePause >= portion

@@ -13,9 +13,9 @@ struct GroupMemory {
 
     /// The approximate size of a dispatcher's read position (cursor) in one topic, in bytes.
     static let positionBytes = 256
-    /// A group is *small* if its cursors use at most 1/256 of the user's memory limit for cursors. A small group is
-    /// never suspended. The divisor is greater than ``ConsumerLimits/groupsPerUser``, so all of a user's small groups
-    /// together stay below the limit.
+    /// A group is *small* if its cursors use at most 1/256 of the user's memory limit for cursors. The dispatcher of a
+    /// small group is never closed to save memory. A user has fewer than 256 groups (``ConsumerLimits/groupsPerUser``),
+    /// so the user's small groups together stay below the limit.
     private static let smallGroupDivisor = 256
 
     /// `user` is nil if no limit applies to the dispatcher.
@@ -66,10 +66,10 @@ struct GroupMemory {
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close because its user's cursors use too much memory.
+    /// Whether a dispatcher must close because the user who is charged for it has reached the memory limit for cursors.
     ///
-    /// The check ignores the dispatcher's own cursors. So the user is still at the limit after the dispatcher has
-    /// closed, and the dispatcher does not open again at once.
+    /// Only the cursors of the user's other dispatchers count. If this dispatcher's own cursors counted, closing it
+    /// could bring the user below the limit, and it would open again at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

@@ -2,9 +2,9 @@ import Model
 
 /// The consumer groups in which each user has members, on any node.
 ///
-/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. So only a
-/// limited number of one user's groups may match the same topic. This bounds the work that the user can cause for each
-/// topic and each message.
+/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. To bound
+/// the work that one user can cause for each topic and each message, only a limited number of the user's groups may
+/// match the same topic.
 struct GroupsOfUsers {
     private var members: [String: (user: String, group: ConsumerKey)] = [:]
     private var users: [String: [ConsumerKey: (pattern: Pattern, memberCount: Int)]] = [:]
@@ -34,8 +34,7 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// An upper bound for how many of `patterns` can match the same topic. Only topics that match this filter are
-        /// considered.
+        /// For any one topic that matches this filter, at most this many of `patterns` also match the topic.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -53,8 +52,8 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // Also check the user's existing wildcard groups. If the new group pushed one of them over the limit, that
-        // group's member could not rejoin it after reconnecting.
+        // The new group must not push any of the user's existing wildcard groups over the limit either. Otherwise, a
+        // member of such a group could not rejoin it after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

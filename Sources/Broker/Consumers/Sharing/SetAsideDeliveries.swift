@@ -24,7 +24,8 @@ struct SetAsideDeliveries {
         topic.map { topics[$0]?.ids ?? [] } ?? topics.values.flatMap(\.ids)
     }
 
-    /// The topic that takes the most room, among those with a delivery that meets a condition.
+    /// The topic whose deliveries have the largest total weight. A topic is considered only if at least one of its
+    /// deliveries satisfies `isIncluded`.
     func largest(containing isIncluded: (PendingDelivery.ID) -> Bool) -> TopicName? {
         topics.filter { $0.value.ids.contains(where: isIncluded) }
             .max { ($0.value.weight, $0.value.ids[0].serial) < ($1.value.weight, $1.value.ids[0].serial) }?.key
@@ -37,7 +38,7 @@ struct SetAsideDeliveries {
         count += 1
     }
 
-    /// Returns whether the delivery was set aside.
+    /// Removes a delivery. Returns false if it was not in this collection.
     @discardableResult
     mutating func remove(_ delivery: PendingDelivery) -> Bool {
         guard count > 0, let index = topics[delivery.topic]?.ids.firstIndex(of: delivery.id) else { return false }

@@ -1,14 +1,15 @@
 import Model
 
-// Enforces two limits on the memory that the consumer groups of one user take on this event loop: one for messages, and
-// one for cursors. Reaching a limit loses no messages, because they stay in the log.
+// Limits the memory that one user's consumer groups use on this event loop. There is one limit for messages and one for
+// cursors. No messages are lost when a limit is reached, because they stay in the log.
 
 extension Shard {
     private var groupMemoryLimit: GroupMemory.Usage {
         GroupMemory.Usage(positions: settings.consumerGroupPositionBytes, messages: settings.consumerGroupMessageBytes)
     }
 
-    /// The bytes that the consumer groups on this loop use, without the groups of admins.
+    /// The memory that the consumer groups on this loop use, in bytes. Groups with an admin as a member are not
+    /// counted.
     package var consumerGroupBytes: (positions: Int, messages: Int) {
         let total = consumers.groupMemory.total
         return (total.positions, total.messages)
@@ -26,7 +27,7 @@ extension Shard {
         consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
     }
 
-    /// Counts the memory of a consumer if it is a group's dispatcher, and enforces the limits.
+    /// Updates the recorded memory use of a group's dispatcher, and enforces the limits. Ignores other consumers.
     func limitMemory(of dispatcher: Consumer, _ turn: inout Turn) {
         guard dispatcher.key.isGroup else { return }
         let (id, limit) = (dispatcher.id, groupMemoryLimit)
@@ -54,7 +55,8 @@ extension Shard {
         consumers.groups[dispatcher.key]?.suspend()
     }
 
-    /// Whether a group was suspended, and none of its users has room yet.
+    /// Whether a group's dispatcher was closed to save memory, and all users in the group are still at their memory
+    /// limit for cursors.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
         let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)

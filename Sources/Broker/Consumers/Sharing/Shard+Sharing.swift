@@ -22,8 +22,7 @@ extension Shard {
         return capacityRefusal(of: member)
     }
 
-    /// Why no member can be added, because a limit of the user, the group or this event loop is reached; nil if
-    /// all have room.
+    /// Returns an error if adding the member would exceed a limit of the user, the group or this event loop.
     private func capacityRefusal(of member: SharingMember) -> Refusal? {
         if !access.isAdmin(member.principal),
             let refusal = consumers.groups.ofUsers.refusal(of: member.group, for: member.principal.user)
@@ -151,7 +150,7 @@ extension Shard {
             dispatcher.window.remove(delivery.id.number)
             return true
         }
-        // Keep the order within a topic.
+        // If earlier deliveries of this topic were set aside, set this one aside too, so that the topic stays in order.
         if dispatcher.window.hasSetAside(delivery.topic) {
             setNextAside(of: dispatcher, &turn)
             return true
@@ -194,8 +193,8 @@ extension Shard {
         } ?? false
     }
 
-    /// Takes a dispatcher's next delivery out of the queue and sets it aside. If too many deliveries are set aside,
-    /// some are dropped and read from the log again later.
+    /// Moves a dispatcher's next delivery from the queue to ``SetAsideDeliveries``. If that collection grows too large,
+    /// the dispatcher drops some deliveries from it, and later reads their messages from the log again.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
@@ -206,8 +205,8 @@ extension Shard {
         }
     }
 
-    /// Stops reading a topic's backlog for now, if the group could not dispatch the messages and would have to set them
-    /// aside. Returns whether reading was stopped.
+    /// Postpones reading a topic's backlog if the group cannot dispatch the topic's messages at the moment. Returns
+    /// whether it postponed the topic.
     func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         let name = topics[topic].name
         guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }
@@ -228,7 +227,8 @@ extension Shard {
         serve(dispatcher, &turn)
     }
 
-    /// Resumes postponed topics for which a member has room again. Returns whether there were any.
+    /// Resumes the postponed topics that can continue because a member has room again. Returns whether it resumed any
+    /// topic.
     @discardableResult
     func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
         guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
