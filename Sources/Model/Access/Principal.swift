@@ -12,9 +12,9 @@ package struct Principal: Equatable, Sendable {
     /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
     /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Additional rights for protocols that have their own access rules and check each command themselves. The
-    /// principal has these rights on every stream, but only those that the stream's permission mask gives to guests.
-    /// They do not apply to system topics, tables or requests to responders.
+    /// Additional rights for protocols that have their own access rules and check each command themselves. Each right
+    /// applies to a stream only if the stream's permission mask gives that right to guests. The rights do not apply to
+    /// system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -59,8 +59,8 @@ package final class TopicNarrowing: Equatable, Sendable {
     package let read: [TopicFilter]
     package let write: [TopicFilter]
     package let manage: [TopicFilter]
-    /// Filters for the topics from which the user may consume, for example in a queue group, even without `write`
-    /// access. These topics must also match a filter in `read`.
+    /// The user may consume from topics that match these filters, for example in a queue group, even without `write`
+    /// access. The topics must also match a filter in `read`.
     package let consume: [TopicFilter]
 
     package init(

@@ -50,8 +50,7 @@ package struct Base64URLEncoder {
         }
     }
 
-    /// Appends three bytes as four characters. Call it only when the encoder holds no unwritten bits from earlier
-    /// bytes.
+    /// Appends three bytes as four characters. Call it only when no bits of earlier bytes are waiting to be written.
     @inline(__always)
     fileprivate mutating func appendGroup(_ first: UInt8, _ second: UInt8, _ third: UInt8) {
         let high = UInt64(first) << 8 | UInt64(second)

@@ -4,7 +4,7 @@ package enum FormatError: Error, Equatable, Sendable, CustomStringConvertible {
     case truncated
     /// A field has an invalid value. The text names the field.
     case invalid(String)
-    /// This build cannot read this version of the format.
+    /// The data has a format version that this build cannot read.
     case unknownVersion(found: UInt8, known: UInt8)
 
     package var description: String {
@@ -114,7 +114,8 @@ package struct ByteReader {
         }
     }
 
-    /// Converts the next `count` bytes in place. Unlike a slice, this needs no reference counting.
+    /// Passes the next `count` bytes to `convert` without copying them. Unlike a slice, the buffer pointer needs no
+    /// reference counting.
     @inline(__always)
     private mutating func read<Value>(
         _ count: Int, _ convert: (UnsafeBufferPointer<UInt8>) -> Value

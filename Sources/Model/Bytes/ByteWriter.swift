@@ -67,7 +67,7 @@ package struct ByteWriter {
         }
     }
 
-    /// Appends zeros, as room for fields that ``overwrite(_:)`` fills in later.
+    /// Appends zeros as a placeholder. ``overwrite(_:)`` fills in the real values later.
     package mutating func zeros(_ count: Int) { bytes.append(contentsOf: repeatElement(0, count: count)) }
 
     /// Lets `change` overwrite the bytes written so far, for example to fill in a length.

@@ -19,7 +19,7 @@ package struct SipHash: Sendable {
     }
 
     private var state: (UInt64, UInt64, UInt64, UInt64)
-    /// Bytes that do not fill a word yet, and the total number of bytes so far.
+    /// `tail` holds the bytes that do not fill a 64-bit word yet. `count` is the total number of bytes so far.
     private var tail: UInt64 = 0
     private var count: UInt64 = 0
 

@@ -1,7 +1,7 @@
 /// A value on the heap. Copies share it until one of them is changed.
 ///
-/// Use it for fields that most instances of a type do not need. An instance without these fields then stores only a nil
-/// pointer.
+/// Use it for fields that most instances of a type do not need. Put them in an optional `Boxed`, and those instances
+/// store only a nil pointer.
 @usableFromInline
 package struct Boxed<Value> {
     @usableFromInline

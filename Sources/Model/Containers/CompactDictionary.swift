@@ -1,6 +1,7 @@
 import OrderedCollections
 
-/// A dictionary that stores its entries next to each other. It saves memory when there is an entry for every topic.
+/// A dictionary that stores its entries contiguously. It saves memory in large dictionaries, such as those with one
+/// entry per topic.
 ///
 /// In a standard dictionary, even an empty bucket has room for a key and a value, so the dictionary needs up to 2.7
 /// times the size of its entries. Here a bucket takes only a few bytes. Unlike `OrderedDictionary`, this type does not
@@ -21,7 +22,7 @@ package struct CompactDictionary<Key: Hashable, Value> {
     @inlinable package var keys: [Key] { storedKeys.elements }
     @inlinable package var values: LazyMapSequence<[Value?], Value> { storedValues.lazy.map { $0! } }
 
-    /// The position of an entry. It is valid until any entry is removed.
+    /// The index of an entry. Removing any entry invalidates the index.
     @inlinable package func index(forKey key: Key) -> Int? { storedKeys.firstIndex(of: key) }
 
     @inlinable package subscript(valueAt index: Int) -> Value {

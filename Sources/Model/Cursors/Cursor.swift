@@ -12,8 +12,8 @@ package struct Cursor: Equatable, Sendable {
     /// node's process). The reader has seen all messages that the node wrote in that epoch and in earlier epochs.
     private var completeRuns: [Lineage: Epoch] = [:]
 
-    /// Identifies all partitions that one node has written to a topic, across its restarts. A topic that was deleted
-    /// and created again (a new generation) has new lineages.
+    /// Identifies all partitions that one node has written in one topic, across its restarts. If the topic is deleted
+    /// and created again, it has a new generation and therefore new lineages.
     private struct Lineage: Hashable {
         let node: NodeID
         let generation: UInt32
@@ -55,7 +55,8 @@ package struct Cursor: Equatable, Sendable {
         Self.raise(&offsets[partition, default: 0], to: offset)
     }
 
-    /// Lowers each offset to at most its value in `other`. Partitions that `other` does not list count as offset 0.
+    /// Lowers every offset that is ahead of `other` to the offset in `other`. A partition that `other` does not list
+    /// counts as offset 0.
     package mutating func limit(to other: Cursor) {
         let partitions = completeRuns.isEmpty ? Set(offsets.keys) : Set(offsets.keys).union(other.offsets.keys)
         self = Cursor(Dictionary(uniqueKeysWithValues: partitions.map { ($0, min(self[$0], other[$0])) }))
@@ -73,8 +74,8 @@ package struct Cursor: Equatable, Sendable {
     }
 }
 
-// Support for summary entries. A summary entry is one cursor entry that replaces many: it marks all partitions that a
-// node wrote up to a given restart as completely read.
+// Support for summary entries. A summary entry is one cursor entry that replaces many: it says that the reader has seen
+// everything that a node wrote in one epoch and in all earlier epochs.
 extension Cursor {
     /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
@@ -118,7 +119,8 @@ extension Cursor {
         return cursor
     }
 
-    /// Moves back in one partition to just before an offset. Does nothing if the partition was read completely.
+    /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition. Does nothing if
+    /// that message is still unread, or if a summary entry marks the partition as completely read.
     package mutating func rewind(_ partition: Partition, before offset: UInt64) {
         guard let seen = offsets[partition], offset <= seen else { return }
         offsets[partition] = offset > 1 ? offset - 1 : nil

@@ -1,11 +1,11 @@
 /// The last offset of each partition of a topic.
 ///
-/// The sequencer and every event loop hold this for every topic, and advance it for every message. It must therefore be
-/// cheaper than a ``Cursor``: it uses no hashing, and allocates no memory for the first partition.
+/// The sequencer and every event loop keep one `Heads` per topic, and advance it for every message. So this type must
+/// be cheaper than a ``Cursor``: it uses no hashing, and allocates no memory for the first partition.
 package struct Heads: Sendable {
     private typealias Head = (offset: UInt64, partition: Partition)
 
-    /// Sorted by partition.
+    /// The last offsets of all partitions except `first`, sorted by partition.
     private var others: [Head] = []
     /// The partition that was added first. Its offset is 0 as long as no partition has been added.
     private var first: Head = (

@@ -1,7 +1,8 @@
-/// The messages that one origin (a node between two restarts) published in one generation of a topic. Their offsets are
+/// The messages that one origin (one run of a node's process) published in one generation of a topic. Their offsets are
 /// 1, 2, 3 and so on.
 ///
-/// As text: node and epoch in base64url (22 characters), a dot, and the generation, as in `AAECAwQFBgcAAQIDBAUGBw.1`.
+/// The text form is the node and epoch in base64url (22 characters), then a dot, then the generation:
+/// `AAECAwQFBgcAAQIDBAUGBw.1`.
 package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let origin: Origin
     package let generation: UInt32
@@ -13,7 +14,7 @@ package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// Reads the text form. Returns nil if it is invalid.
     package init?(_ text: some StringProtocol) {
-        // Check the length first, because the backward search takes quadratic time for a run of flag emojis.
+        // Check the length first, because `lastIndex(of:)` takes quadratic time on a long string of flag emojis.
         guard text.utf8.count <= Self.textLimit else { return nil }
         guard let dot = text.lastIndex(of: "."), let generation = UInt32(text[text.index(after: dot)...]),
             let bytes = base64URLDecode(text[..<dot].utf8), bytes.count == 16

@@ -62,7 +62,7 @@ package struct VersionVector: Equatable, Sendable {
         return isKnown ? positions[index] : []
     }
 
-    /// The last position of every journal (numbered sequence of records) that is not empty, sorted by origin and slot.
+    /// The last position of every non-empty journal (numbered sequence of records), sorted by origin and slot.
     package var entries: [(origin: Origin, slot: Slot, position: UInt64)] {
         var entries: [(origin: Origin, slot: Slot, position: UInt64)] = []
         for (origin, positions) in journals {
@@ -73,8 +73,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// Returns hashes with which two vectors can be compared, one for each slot (hash bucket of topics). Equal vectors
-    /// have equal hashes. The hashes cover only the origins for which `includes` returns true.
+    /// Returns one hash per slot (hash bucket of topics), for comparing two vectors. Equal vectors have equal hashes.
+    /// The hashes cover only the origins for which `includes` returns true.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {

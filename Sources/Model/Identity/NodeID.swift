@@ -1,6 +1,6 @@
 /// The permanent id of a node: 8 random bytes, created together with its data directory.
 ///
-/// The id belongs to the data directory and not to an address, so a node can move to another host. Written as 16
+/// The id belongs to the data directory and not to an address, so a node can move to another host. The text form is 16
 /// hexadecimal digits.
 package struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// The 8 bytes, most significant first. 0 is not a valid node.

@@ -29,7 +29,7 @@ package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {
 }
 
 /// The writer of a record: one node during one run of its process. A node gets a new origin at every restart. Each
-/// origin has its own journals, to which nobody else writes.
+/// origin has its own journals (numbered sequences of records), and only that origin writes to them.
 package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let node: NodeID
     package let epoch: Epoch
@@ -46,8 +46,8 @@ package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 }
 
-/// One of the 64 hash buckets into which topics are divided for replication: `hash(topic) mod 64`. A topic's slot never
-/// changes. An additional slot, `system`, holds all records that are not messages.
+/// A hash bucket of topics. For replication, topics are divided into 64 slots by `hash(topic) mod 64`. A topic's slot
+/// never changes. An additional slot, `system`, holds all records that are not messages.
 package struct Slot: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// 0 … 63 for topics, 64 for the system slot.
     package let index: UInt8

@@ -4,17 +4,17 @@
 ///
 /// - Version 2: nodes request missing messages of memory topics.
 /// - Version 3: presence; removal of members.
-/// - Version 4: peer messages between event loops; responders; table rows; schedules; requests for records that a log
-///   has lost.
-/// - Version 5: nodes report their clocks; the deletion of a row contains its last value.
+/// - Version 4: peer messages between event loops; responders; table rows; schedules; nodes request records that their
+///   logs have lost.
+/// - Version 5: nodes report their clocks; the record that deletes a row contains the row's last value.
 /// - Version 6: one cursor entry can cover several runs of a node.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
 /// - Version 9: content types and headers of messages; durable consumers; subscriber counts of topics as a part of
 ///   presence; peer messages for Centrifugo's offsets, for webhooks, for instructions to a user's connections, and for
 ///   counting clients.
-/// - Version 10: nodes confirm each other's changes to topics; a node that opens a durable consumer sends the rights of
-///   its client.
+/// - Version 10: nodes confirm each other's changes to topics; a node sends its client's rights when it opens a durable
+///   consumer.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -39,14 +39,14 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let schedules: UInt8 = 4
     /// The first version in which nodes report their clocks.
     package static let clocks: UInt8 = 5
-    /// The first version in which the deletion of a row contains the row's last value.
+    /// The first version in which the record that deletes a row contains the row's last value.
     package static let formerRows: UInt8 = 5
 
     /// The first version in which one cursor entry can cover a node's messages across several restarts.
     package static let completeRuns: UInt8 = 6
     /// The first version in which a registry may forget the names of deleted topics.
     package static let purges: UInt8 = 7
-    /// The first version in which nodes report who is connected to them.
+    /// The first version in which each node reports which users are connected to it.
     package static let users: UInt8 = 7
     /// The first version in which a frame can tell the receiving node that it may delay the sync to disk.
     package static let deferredSyncs: UInt8 = 8

@@ -25,19 +25,18 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case member = 0
         /// The user is typing.
         case typing = 1
-        /// The connection answers requests in the topic. The entry's state is internal data for the nodes.
+        /// The connection answers requests in the topic. Only the nodes use the entry's `state`.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. The entry's state is internal data for the
-        /// nodes.
+        /// The connection is a member of one of the topic's queue groups. Only the nodes use the entry's `state`.
         case groupMember = 3
-        /// The entry holds one event loop's subscriber count for the topic. The key names the loop instead of a
-        /// connection.
+        /// The entry holds one event loop's subscriber count for the topic. In its key, `connection` identifies the
+        /// event loop.
         case subscribers = 4
-        /// The connection's durable consumer (stored session) belongs to a consumer group. The entry's state is
-        /// internal data for the nodes.
+        /// The connection's durable consumer (stored session) belongs to a consumer group. Only the nodes use the
+        /// entry's `state`.
         case sharingConsumer = 20
 
-        /// The lowest version of the protocol between nodes that supports this kind of presence.
+        /// The first version of the node-to-node protocol that supports this kind of presence.
         package var needs: UInt8 {
             switch self {
             case .member, .typing: WireVersions.presence
@@ -104,8 +103,8 @@ package struct PresenceEvent: Equatable, Sendable {
     package let node: String
     /// The id of that node.
     package let nodeID: NodeID
-    /// The number of entries of this kind in the topic on all nodes, after the change. For the kind
-    /// ``PresenceScope/Kind/subscribers``, the number of subscriptions.
+    /// The cluster-wide number of entries of this kind in the topic, after the change. For the kind
+    /// ``PresenceScope/Kind/subscribers``, it is the number of subscriptions instead.
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
@@ -135,8 +134,8 @@ package struct PresenceEvent: Equatable, Sendable {
 
 /// The connections present in a topic, across all nodes.
 package struct PresenceList: Equatable, Sendable {
-    /// The members, sorted by arrival time, node and connection. The list is empty if their number exceeds the
-    /// requested limit.
+    /// The members, sorted by arrival time, node and connection. The list is empty if there are more members than the
+    /// request's limit allows.
     package let members: [Member]
     /// The number of members.
     package let count: Int

@@ -5,6 +5,7 @@ package enum ReturnPolicy: Sendable {
     case never
     /// The message is returned only if it has not been sent yet.
     case unsent
-    /// The message is returned unless its arrival was confirmed, so a returned message may still have been received.
+    /// The message is returned unless the destination node confirmed it. So a returned message may in fact have
+    /// arrived.
     case unconfirmed
 }

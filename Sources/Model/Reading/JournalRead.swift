@@ -3,12 +3,13 @@ package struct JournalRead: Sendable {
     package let origin: Origin
     /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
-    /// How far the peer has already got: its last position in each of the writer's journals (numbered sequences of
-    /// records). The array is indexed by ``Slot``.
+    /// The last position that the peer already has in each of the origin's journals (numbered sequences of records).
+    /// The array is indexed by ``Slot``.
     package let after: [UInt64]
-    /// The approximate limit for the bytes of records in one answer. The first record is returned even if it is larger.
+    /// The approximate maximum size of the records in one answer, in bytes. The first record is returned even if it is
+    /// larger.
     package let byteLimit: Int
-    /// The only range of records to read. If it is nil, the read returns all records after the positions in `after`.
+    /// If set, only this range of records is read. If nil, the read returns all records after the positions in `after`.
     package let run: AbsentRange?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {

@@ -3,8 +3,8 @@
 /// Each node numbers a topic's messages from 1, in the order in which it received them. Nodes can receive messages in
 /// different orders, so a number is valid only together with the node that assigned it.
 ///
-/// The number is the sum of the latest offsets of all partitions. For example, if a message brings one partition to
-/// offset 3 while the only other partition is at offset 4, the message has number 7.
+/// The number is the sum of the latest offsets of all partitions. For example, a topic has two partitions, at offsets 2
+/// and 4. A new message in the first partition gets offset 3, so its number is 3 + 4 = 7.
 package struct Bookmark: Equatable, Sendable {
     /// The node that assigned the number, its epoch at that time, and the generation of the topic.
     package let issuer: Partition
@@ -33,7 +33,7 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message with a given number, if this node assigned that number before a restart.
+        /// Like `number`, but for a number that this node assigned before it restarted.
         ///
         /// - The first value is the number.
         /// - The second value is the epoch (the run of the node's process) in which the number was assigned.

@@ -3,19 +3,20 @@ package struct TopicRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
     package private(set) var mode: Mode
-    /// The maximum number of messages to return, and the approximate limit on their payload bytes. The first message is
-    /// always returned.
+    /// `messageLimit` is the maximum number of messages to return. `byteLimit` is the approximate maximum of their
+    /// total payload size. The first message is always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. If a message was published more than once, a group always gets the copy
-    /// with the earliest timestamp, even if the group has already read another copy.
+    /// Whether the reader is a queue group. If a message was published more than once, a group always gets the
+    /// duplicate with the earliest timestamp, even if it has already read one of the others.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. A
-    /// reader that has moved here from another node needs this, to fetch exactly the copy that it delivered there.
+    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. For
+    /// example, a consumer delivers a message on one node and then moves to this node. To deliver the message again, it
+    /// must fetch it from the same partition, even if it counts as a duplicate here.
     package let partition: Partition?
     /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
     /// topic, including old ones, with the last offset that the reader's event loop has seen.
@@ -72,7 +73,7 @@ package enum ReadStart: Equatable, Sendable {
     case cursor(Cursor)
     /// At the oldest message that is still stored.
     case beginning
-    /// At the last N messages, where N is the associated value.
+    /// The reader starts with the last N messages, where N is the associated value.
     case last(Int)
     /// At the first message with this time or a later one.
     case time(WallTime)
@@ -111,22 +112,22 @@ package struct TopicPage: Sendable {
     package var messages: [Sequenced]
     /// The ranges of offsets whose messages are gone, in order. Set only in the read modes `following` and `resolve`.
     package var gaps: [Gap]
-    /// The partitions in the request's cursor that this node has forgotten because they are too old.
+    /// The partitions that the request's cursor lists, but that are so old that this node has forgotten them.
     package var forgotten: [Partition]
     /// The meaning depends on the read mode:
     /// - `following`: the reader's new cursor.
     /// - `resolve`: the cursor to start from.
     /// - `history`: the cursor after the last returned message.
     package var cursor: Cursor
-    /// How far the read has got in this node's log, as a local sequence number. Used in the read mode `following`.
+    /// The local sequence number that the read has reached in this node's log. Used in the read mode `following`.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number of the topic's newest message. If the read starts at `.message`, this is the number of that message
-    /// instead.
+    /// The number (see ``Bookmark``) of the topic's newest message. If the read starts at `.message(receipt)`, it is
+    /// the number of the receipt's message instead.
     ///
     /// Set only in the read mode `numbered`, and nil if the start position is unknown.
     package var number: UInt64?
@@ -149,7 +150,7 @@ package struct TopicStatistics: Equatable, Sendable {
     package let messages: UInt64
     /// The total size of the payloads.
     package let bytes: UInt64
-    /// Whether the numbers include table rows that only some users may read.
+    /// Whether `messages` and `bytes` include table rows that only some users may read.
     package let isRestricted: Bool
 
     package init(messages: UInt64, bytes: UInt64, isRestricted: Bool = false) {

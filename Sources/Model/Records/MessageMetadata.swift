@@ -34,12 +34,14 @@ package struct MessageHeader: Equatable, Sendable {
     }
 }
 
-/// The fields that a plain JSON message does not need. They are a separate object to keep plain messages small.
+/// The content type, headers and excluded session of a message. A plain JSON message needs none of them, so they are in
+/// a separate object to keep such messages small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
     /// The headers, in the order in which the publisher sent them. A name may occur more than once.
     package let headers: [MessageHeader]
-    /// The id of a session that does not receive the message, on any node; nil if all subscribers receive it.
+    /// The id of the one session that must not receive the message, whichever node it is connected to; nil if all
+    /// subscribers receive the message.
     package let excludedSession: String?
     /// The size of all header names and values in bytes.
     package let headerBytes: Int
@@ -65,8 +67,8 @@ package final class MessageMetadata: Equatable, Sendable {
             && left.excludedSession == right.excludedSession
     }
 
-    /// Writes the content type, and then the other fields as one block with a length prefix, so that readers can skip
-    /// them.
+    /// Writes the content type, followed by one block that holds the other fields. The block has a length prefix, so
+    /// that readers can skip it.
     package func encode(into writer: inout ByteWriter) {
         var fields = ByteWriter(reservingCapacity: headerBytes + 64)
         fields.u8(excludedSession == nil ? 0 : 1)

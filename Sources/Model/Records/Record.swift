@@ -2,19 +2,19 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
-    /// The record's number in its journal (the sequence of records from one writer in one ``Slot``), from 1. It is 0
-    /// for the messages of memory topics and for records from a snapshot.
+    /// The record's number in its journal, starting at 1. A journal is the sequence of records from one writer in one
+    /// ``Slot``. The position is 0 for messages of memory topics and for records from a snapshot.
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// The number of metadata records, such as topic creations, that the writer had written before this record. A node
-    /// must apply those metadata records first. They are in the writer's `system` journal.
+    /// How many metadata records (such as topic creations) the writer's `system` journal had when this record was
+    /// written. A node must apply those metadata records before this one.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.
     package let message: Message?
-    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a row deletion, includes
-    /// the row's last value.
+    /// The memory that a message's payload and headers use, in bytes; 0 for other records. If the message deletes a
+    /// table row, the count also includes ``Message/formerPayload``.
     package let payloadCount: Int
 
     /// The content of a record. The rare cases are indirect, so that the record of a message is small.
@@ -78,8 +78,8 @@ package final class Message: Sendable, Equatable {
     package let metadata: MessageMetadata?
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
-    /// For a row deletion: the row's last value, if known. The value is sent to peers but never written to disk,
-    /// because deletion records are kept for a long time and must not preserve deleted data.
+    /// If the message deletes a table row, this is the row's last value, if known. The value is sent to peers but never
+    /// written to disk, because deletion records are kept for a long time and must not preserve deleted data.
     package let formerPayload: [UInt8]?
 
     package init(
@@ -109,7 +109,7 @@ package final class Message: Sendable, Equatable {
     /// The value of the first header with this name; nil if there is none.
     package func header(_ name: String) -> [UInt8]? { metadata?.headers.first { $0.isNamed(name) }?.value }
 
-    /// The id of a session that does not receive the message; nil if all subscribers receive it.
+    /// The id of the one session that must not receive the message; nil if all subscribers receive the message.
     package var excludedSession: String? { metadata?.excludedSession }
 
     /// The size of the payload and the headers in bytes. Size limits and retention use this number.
@@ -122,7 +122,7 @@ package final class Message: Sendable, Equatable {
         size + (metadata?.headers.count ?? 0) * Self.headerOverhead + (formerPayload?.count ?? 0)
     }
 
-    /// Compares only the fields that are stored on every node.
+    /// Compares all fields except ``formerPayload``, which is not stored on disk.
     package static func == (left: Message, right: Message) -> Bool {
         left === right
             || left.topic == right.topic && left.generation == right.generation && left.offset == right.offset
@@ -137,7 +137,7 @@ package final class Message: Sendable, Equatable {
     /// The payload that deletes a row.
     package static let null = Array("null".utf8)
 
-    /// A copy of the message with the deleted row's last value.
+    /// Returns a copy of this message whose ``formerPayload`` (the value of a row before its deletion) is `payload`.
     package func withFormer(_ payload: [UInt8]) -> Message {
         Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key, publisher: publisher,
@@ -164,7 +164,7 @@ package enum TopicChange: Sendable, Equatable {
     }
 }
 
-/// Announces a node as a member of the cluster. A node writes this record first after every start.
+/// Announces a node as a member of the cluster. It is the first record that a node writes after each start.
 package struct MemberRecord: Sendable, Equatable {
     package let node: NodeID
     /// The name from the node's configuration.

@@ -1,7 +1,8 @@
 extension Record {
     /// The newest version of the record format. Every encoded record starts with its version.
     ///
-    /// Version 2 adds ``MessageMetadata``. All other records still use version 1, so that older nodes can read them.
+    /// Only messages with ``MessageMetadata`` use version 2. All other records use version 1, so that older nodes can
+    /// read them.
     package static let formatVersion: UInt8 = 2
 
     /// Encodes the record; the format is the same on disk and on the wire. The fields are: version, kind, origin,

@@ -12,7 +12,7 @@ package struct RepeatKey: Hashable, Sendable {
     /// produce different content for the same scheduled message, so only the id is compared.
     private let digest: Int?
 
-    /// - Parameter event: nil for a table row, because the node sets the event of a row, not the publisher.
+    /// - Parameter event: nil for a table row, because a row's event is chosen by the node and not by the publisher.
     private init(
         topic: TopicName, publisher: String, source: String, messageID: String, event: String?, key: String?,
         payload: [UInt8]

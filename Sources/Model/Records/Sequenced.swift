@@ -10,10 +10,10 @@ package struct Sequenced: Sendable {
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
-    /// Whether the message is a duplicate, but has an earlier timestamp than the copy that arrived first. Subscribers
-    /// skip such a message, and queue groups receive it.
+    /// Whether the same message was published twice, and this one arrived second but has the earlier timestamp.
+    /// Subscribers skip such a message, and queue groups receive it.
     ///
-    /// Copies of a message can reach the nodes in different orders. Groups always use the copy with the earliest
+    /// Duplicates can reach different nodes in different orders. Groups always use the duplicate with the earliest
     /// timestamp, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
     /// Whether the record is only a placeholder for lost messages of a memory topic. Its offset is that of the last
@@ -39,8 +39,8 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     /// - transition: how the record changed a topic's definition; nil if it did not.
-    /// - replacedReaders: who could read the row version that this record replaces on this node. If nil, `row.former`
-    ///   is used instead.
+    /// - replacedReaders: the users who could read the row on this node before this record replaced it. If nil, the
+    ///   message's `row.former` is used instead.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
         isEarlierCopy: Bool = false, isLost: Bool = false, isSyncDeferred: Bool = false,
@@ -58,12 +58,12 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// The users who could read the previous version of the row on this node. If the value is nil, `row.former` is used
-    /// instead.
+    /// The users who could read the row on this node before this record replaced it. If nil, the message's `row.former`
+    /// is used instead.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
-    /// The message's number in the order in which this node received the topic's messages. It is set only if a client
-    /// has asked for such numbers. See ``Bookmark``.
+    /// The message's number within its topic, counted in order of arrival at this node (see ``Bookmark``). It is set
+    /// only if a client has asked for message numbers.
     package var number: UInt64? { effect?.number }
 
     /// A copy with a ``number``.
@@ -85,13 +85,13 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node writes the message even if it already has a copy from another origin (writing process). The
-    /// acknowledgement level `replicated` needs this, because a node can count replicas only for records that it wrote
-    /// itself.
+    /// Whether this node writes the message even if it is a duplicate of one that another origin (writing process)
+    /// wrote. The acknowledgement level `replicated` needs this, because a node can count replicas only for records
+    /// that it wrote itself.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
-    /// The generation of the topic for which the publisher's permission was checked; nil to accept any generation. The
+    /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
     /// The row data if the topic is a table; nil otherwise.

@@ -1,4 +1,4 @@
-/// Stands in for the forgotten name of a deleted topic: the first 96 bits of the name's SHA-256 hash.
+/// A hash that replaces the name of a deleted topic after a purge: the first 96 bits of the name's SHA-256 hash.
 ///
 /// Two names never have the same fingerprint by accident, and nobody can find a name with a given fingerprint.
 package struct TopicFingerprint: Hashable, Comparable, Sendable {
@@ -19,12 +19,13 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
     package static func < (left: Self, right: Self) -> Bool { (left.high, left.low) < (right.high, right.low) }
 }
 
-/// A registry record about forgetting the names of deleted topics.
+/// A registry record for a purge, which makes the nodes forget the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
     /// Starts the purge. From now on, all nodes forget the names of deleted topics, including topics that are deleted
     /// later.
     case begun
-    /// A deleted topic whose name is forgotten, with its last deleted generation. Only snapshots contain this record.
+    /// Identifies a deleted topic by the fingerprint of its name, and gives its last deleted generation. Only snapshots
+    /// contain this record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 
@@ -38,8 +39,8 @@ struct ForgottenNames: Equatable, Sendable {
         var fingerprint: TopicFingerprint { TopicFingerprint(high: high, low: low) }
     }
 
-    /// The items, in sorted lists. The first bits of a fingerprint select its list. The lists are short, so insertions
-    /// are cheap.
+    /// The items, divided into buckets by the first 10 bits of their fingerprints. Each bucket is sorted and short, so
+    /// insertions are cheap.
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
@@ -65,7 +66,7 @@ struct ForgottenNames: Equatable, Sendable {
         insert(fingerprint, ended: ended)
     }
 
-    /// Adds a deleted topic of which only the fingerprint is known.
+    /// Adds a deleted topic by its fingerprint, without needing its name.
     mutating func insert(_ fingerprint: TopicFingerprint, ended: UInt32) {
         guard ended > 0 else { return }
         let bucket = Self.bucket(of: fingerprint)

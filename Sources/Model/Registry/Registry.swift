@@ -8,12 +8,13 @@ package struct Registry: Equatable, Sendable {
     private var forgotten: ForgottenNames?
     /// All known members that were not removed, with the name from their newest record.
     package private(set) var members: [NodeID: Member]
-    /// The members that an operator has removed. If a member was removed several times, its earliest record is kept.
+    /// The members that an operator has removed. If there are several removal records for one member, the earliest is
+    /// kept.
     package private(set) var departed: [NodeID: Departure]
     /// All schedules by id, including removed ones.
     package private(set) var schedules: [String: ScheduleEntry] = [:]
 
-    /// A node, as its own record describes it.
+    /// The name that a node announced in its ``MemberRecord``, and the stamp of that record.
     package struct Member: Equatable, Sendable {
         package let name: String
         package let stamp: Stamp
@@ -57,8 +58,8 @@ package struct Registry: Equatable, Sendable {
         transition(of: entry.name) { $0.merge(entry) }
     }
 
-    /// Saves memory by sharing one definition object between registries: if this registry has an equal definition, it
-    /// keeps `definition` and releases its own copy.
+    /// If this registry holds a definition that equals `definition`, replaces it with `definition`. Registries then
+    /// share one object, which saves memory.
     package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
@@ -67,7 +68,7 @@ package struct Registry: Equatable, Sendable {
         members[member.node] = Member(name: member.name, stamp: stamp)
     }
 
-    /// Merges the removal of a member. It cannot be undone. Returns whether it changed anything.
+    /// Merges the removal of a member, which is permanent. Returns whether the registry changed.
     @discardableResult
     package mutating func merge(_ departure: DepartureRecord, stamp: Stamp) -> Bool {
         if let known = departed[departure.node], known.stamp <= stamp { return false }
@@ -190,7 +191,8 @@ extension Registry {
         return forgotten?.name(fingerprint)
     }
 
-    /// The purge records to include in a snapshot, so that its receiver forgets the same names.
+    /// The purge records to include in a snapshot, so that the receiving node forgets the same topic names as this
+    /// node.
     package var purges: [PurgeRecord] {
         guard let forgotten else { return [] }
         return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }
@@ -221,8 +223,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// The offsets at which a newly created topic starts. Usually empty. The cursor has entries only if some of the
-    /// topic's messages reached this node before the topic's creation did.
+    /// For a new topic, the last offsets of the messages that it already has. This is usually empty. It has entries
+    /// only if messages reached this node before the record that creates their topic.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

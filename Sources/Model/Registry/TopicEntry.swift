@@ -1,9 +1,10 @@
-/// Everything known about one topic name. Merging is commutative, associative and idempotent, so all nodes reach the
-/// same state.
+/// Everything known about one topic name. Merging two entries is commutative, associative and idempotent, so all nodes
+/// reach the same state.
 ///
-/// Deleting a generation also deletes all earlier ones. If several nodes create the same generation, the creation with
-/// the earliest (time, origin) determines the owner, kind, durability and first settings. If several nodes change the
-/// settings, the change with the highest (revision, time, origin) wins.
+/// A topic that is deleted and then created again gets a new generation number. Deleting a generation also deletes all
+/// earlier ones. If several nodes create the same generation, the creation with the earliest (time, origin) determines
+/// the owner, kind, durability and first settings. If several nodes change the settings, the change with the highest
+/// (revision, time, origin) wins.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
@@ -84,8 +85,9 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The changes from which another node can rebuild this entry. They are part of a snapshot of the registry. Each
-    /// change has its original stamp (time and origin), except that a deletion has a placeholder stamp.
+    /// The changes that a registry snapshot contains for this entry. Another node can rebuild the entry from them.
+    /// Creations and settings changes keep their original stamps (time and origin). A deletion gets a placeholder
+    /// stamp.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -93,9 +95,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // If the settings have changed, the original settings are no longer known, so the creation record
-                // carries the current settings. With default settings in that record, a private topic would be public
-                // on the receiving node until the change record arrives.
+                // The creation record carries the current settings, because the original settings are not kept after a
+                // change. Default settings would be unsafe here: the receiving node would treat a private topic as
+                // public until the record of the settings change arrives.
                 let settings = generation.settings?.value
                 changes.append(
                     (
@@ -117,8 +119,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation to use when the topic is next created. The value never exceeds `UInt32.max`. After that
-    /// generation is deleted, the topic cannot be created again.
+    /// The generation number to use when the topic is next created. It stops at `UInt32.max`: once generation
+    /// `UInt32.max` is deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.
@@ -178,7 +180,7 @@ package struct TopicEntry: Equatable, Sendable {
 }
 
 extension TopicEntry.Generation {
-    /// The generation of a topic that was created with this definition.
+    /// Builds the generation of a newly created topic from the topic's definition.
     fileprivate init(creating topic: TopicDefinition) {
         let stamp = Stamp(time: topic.created, origin: topic.creator)
         number = topic.generation
@@ -195,7 +197,7 @@ extension TopicEntry.Generation {
             creator: creation.stamp.origin, settings: settings.value)
     }
 
-    /// The winning change of the settings; nil if the topic still has the settings of its creation.
+    /// The settings from the change that won over all other changes; nil if the topic still has its initial settings.
     fileprivate var change: TopicEntry.Settings? { settings?.stamp == creation?.stamp ? nil : settings }
 
     fileprivate mutating func merge(_ other: Self) {

@@ -1,8 +1,9 @@
 /// How far a write raises the revision of a row.
 ///
 /// The highest revision wins a conflict. A write that removes users or groups from a row's readers must win against
-/// concurrent writes that still list them. So it raises the revision by a large step, which those writes cannot catch
-/// up with. This priority is not a separate field, so that nodes of every release choose the same winner.
+/// concurrent writes that still list them. So the removal raises the revision by a large step, while an ordinary write
+/// adds only 1. Putting this priority in the revision, instead of in a new field, lets nodes of every release choose
+/// the same winner.
 package enum RevisionStep: Sendable {
     /// A write that removes no readers.
     case write
@@ -23,9 +24,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // A removal by the owner jumps to the next multiple of `ownerStep`. Other users get large steps only in the
-        // first half of the way to that multiple, and steps of 1 after that. So they would need 500 billion more writes
-        // to overtake the owner.
+        // A removal by the owner jumps to the next multiple of `ownerStep`. A removal by another user adds `userStep`,
+        // but only until the revision is halfway to that multiple. After that, it adds 1. So other users would need
+        // about 500 billion more writes to overtake the owner.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

@@ -14,17 +14,17 @@ extension RowDraft {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // The row exists, but the publisher may not read it. Reveal that the key is taken only if the publisher may
-        // create rows. Other publishers get the same refusal as for an unused key.
+        // The row exists, but the publisher may not read it. A publisher who may create rows gets a refused update,
+        // which reveals that the key is taken. Any other publisher gets a refused creation, just as for an unused key.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
-        // The table's owner can delete even a row that the owner may not read. Otherwise, any user could occupy a key
-        // of the table for good.
+        // The table's owner can delete any row, even without the right to read it. Otherwise, any user could block a
+        // key forever by creating a row that is hidden from the owner.
         if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
         let next: RowReaders?
         switch readers {
-        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that only
-        // these readers see the value.
+        // When a row is deleted, subscribers receive its last value. Keep the row's list of allowed readers, so that
+        // nobody else sees that value.
         case _ where isEnd: next = known?.readers
         case .changed(let given): next = given
         case .kept: next = exists ? known?.readers : nil
@@ -33,8 +33,9 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // If `isHidden` is true here, the table's owner is deleting a row that the owner may not read. Treat this as a
-        // removal of readers, so that a concurrent write by one of the row's readers cannot undo the deletion.
+        // If `isHidden` is true here, the table's owner is deleting a row without being one of its readers. Treat the
+        // deletion as a removal of readers. It then gets a much higher revision, so a concurrent write by one of the
+        // readers cannot undo it.
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
@@ -45,8 +46,8 @@ extension RowDraft {
         writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
     }
 
-    /// Whether the table's owner is certain to be among these readers. Groups do not count, because the owner's groups
-    /// are known only from the owner's own token.
+    /// Whether `readers` is certain to let the table's owner read the row. Access through a group does not count,
+    /// because only the owner's token says which groups the owner belongs to.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
         !owner.isEmpty && readers?.users.contains(owner) ?? true
     }

@@ -30,8 +30,8 @@ package struct RowReaders: Equatable, Sendable {
             || principal.groups.contains { groups.contains($0) }
     }
 
-    /// Whether this list has every user and group of `other`. If `other` is nil, it stands for everybody, and the
-    /// result is false.
+    /// Whether this list contains every user and group of `other`. Returns false if `other` is nil, because nil means
+    /// everybody.
     func covers(_ other: RowReaders?) -> Bool {
         guard let other else { return false }
         return self == other || (Set(users).isSuperset(of: other.users) && Set(groups).isSuperset(of: other.groups))
@@ -50,7 +50,7 @@ package enum FormerReaders: Equatable, Sendable {
     /// Everybody who may read the table.
     case everybody
 
-    /// Returns these former readers together with the readers of one more version of the row. Pass nil if everybody
+    /// Returns a copy that also includes `readers`, the readers of another version of the row. Pass nil if everybody
     /// could read that version.
     package func adding(_ readers: RowReaders?) -> FormerReaders {
         guard let readers else { return .everybody }

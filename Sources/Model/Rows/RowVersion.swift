@@ -1,11 +1,11 @@
-/// The table data of a message. The message's key identifies the row and the payload is its value. The payload `null`
-/// deletes the row.
+/// The extra fields of a message that writes a table row. The message's key identifies the row, and the payload is the
+/// row's value. The payload `null` deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The row's revision number. A new row has revision 1. Each write sets it to the highest revision that the
-    /// publishing node knows, plus 1. A write that removes readers adds more: see ``RevisionStep``.
+    /// The row's revision number. A new row has revision 1. Each write adds 1 to the row's highest revision known to
+    /// the publishing node. A write that removes readers adds more: see ``RevisionStep``.
     ///
-    /// If a write is a duplicate of one that another origin (writing process) has already stored, its revision is 0.
-    /// The duplicate therefore never replaces the original.
+    /// A write gets revision 0 if another origin (writing process) has already stored the same write. This keeps the
+    /// duplicate from replacing the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -21,9 +21,9 @@ package struct RowVersion: Equatable, Sendable {
 
 /// Orders the versions of a row. The version with the highest rank is the current one.
 ///
-/// The higher revision wins. A write increases the revision, so it always beats the version that it was based on, even
-/// if the clocks are wrong. For equal revisions, the later (time, origin) wins. The order of arrival does not matter,
-/// so all nodes agree.
+/// The higher revision wins. Every write increases the revision, so a new version always beats the version that it was
+/// based on, even if the clocks are wrong. For equal revisions, the later (time, origin) wins. The order of arrival
+/// does not matter, so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -94,12 +94,13 @@ package struct RowDraft: Sendable {
     }
 
     package let readers: Readers
-    /// The rights to create, update and delete rows, from the table's permission mask.
+    /// The publisher. A publisher may change a row only if they may read it. nil skips this check, for example for an
+    /// admin.
     package let rights: PermissionMask.Rights
     /// The publisher, who may change only the rows that they can read. If the value is nil, as it is for an admin, read
     /// access is not checked.
     package let writer: Principal?
-    /// The name of the table's owner; empty if the table has none.
+    /// The row's value just before it is deleted. Set only for a deletion, so that subscribers receive this last value.
     package let owner: String
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?

@@ -75,7 +75,7 @@ package struct CronExpression: Equatable, Sendable {
         return needsBothDays ? isOfMonth && isOfWeek : isOfMonth || isOfWeek
     }
 
-    /// The first matching minute of a day, starting at `minute`.
+    /// The first minute of the day that matches the expression and is not before `minute`.
     private func firstMinute(from minute: Int64) -> Int64? {
         for hour in minute / 60..<24 where has(hours, hour) {
             let first = hour == minute / 60 ? minute % 60 : 0

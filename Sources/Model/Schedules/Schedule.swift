@@ -5,8 +5,8 @@ package struct Schedule: Equatable, Sendable {
     package let name: String
     package let timing: Timing
     package let action: Action
-    /// The user who created the schedule. Each time the action runs, it has the rights that this user's roles and
-    /// groups have at that time.
+    /// The user who created the schedule, with the roles and groups from their token. The rights of these roles and
+    /// groups are looked up again each time the action runs.
     package let creator: Principal
     package let created: WallTime
 
@@ -30,8 +30,8 @@ package struct Schedule: Equatable, Sendable {
     package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(31_536_000)
     /// The maximum number of schedules per cluster, and per non-admin user.
     package static let (limit, userLimit) = (1_000, 100)
-    /// The maximum number of schedule ids in use: per cluster, and per non-admin user. After a schedule is removed, its
-    /// id still counts for 30 days (``idMemory``).
+    /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
+    /// counts towards these limits for another 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
     /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. Even after this time,
     /// a new schedule cannot reuse the removed schedule's id.
@@ -53,7 +53,7 @@ package struct Schedule: Equatable, Sendable {
             }
         }
     }
-    /// The maximum size of a schedule in bytes, including the names of its creator's groups, roles and topics.
+    /// The maximum size of a schedule in bytes. This includes the group, role and topic names from the creator's token.
     package static let bytes = 16_384
 
     package init(id: String, name: String, timing: Timing, action: Action, creator: Principal, created: WallTime) {
@@ -61,8 +61,8 @@ package struct Schedule: Equatable, Sendable {
         self.name = name
         self.timing = timing
         self.action = action
-        // Drop the expiry, because the schedule outlives its creator's token. Drop the `consume` filters too, because a
-        // schedule never consumes messages.
+        // Do not copy the token's expiry time, because the schedule outlives its creator's token. Leave out the token's
+        // `consume` filters too, because a schedule never consumes messages.
         self.creator = Principal(
             user: creator.user, groups: creator.groups, roles: creator.roles,
             narrowing: creator.narrowing.map { TopicNarrowing(read: $0.read, write: $0.write, manage: $0.manage) })
@@ -99,15 +99,16 @@ package enum ScheduleChange: Equatable, Sendable {
     }
 }
 
-/// Everything known about one schedule id. A removal always overrides a creation. If the id was created twice, the
-/// earlier creation wins.
+/// Everything known about one schedule id. A removal always overrides a creation. If two schedules were created with
+/// the same id, the earlier one wins.
 package struct ScheduleEntry: Equatable, Sendable {
     /// The schedule; nil if it was removed.
     package private(set) var schedule: Schedule?
-    /// The time and origin of the record that created the schedule. For a removed schedule, those of the earliest
-    /// record that removed it.
+    /// The time and origin of the record that created the schedule. Once the schedule is removed, the stamp comes from
+    /// the earliest removal record instead.
     package private(set) var stamp: Stamp
-    /// The schedule's creator, kept even after removal. nil if this node has received only the removal.
+    /// The schedule's creator, kept even after the schedule is removed. nil if this node has received the schedule's
+    /// removal but not its creation.
     package private(set) var user: String?
 
     package init(_ change: ScheduleChange, stamp: Stamp) {
@@ -116,8 +117,8 @@ package struct ScheduleEntry: Equatable, Sendable {
         user = schedule?.creator.user
     }
 
-    /// Compares the entries without `user`. A node that has received only the schedule's removal does not know the user
-    /// who created the schedule.
+    /// Ignores `user`, because a node does not know the user if it has received the schedule's removal but not its
+    /// creation.
     package static func == (left: ScheduleEntry, right: ScheduleEntry) -> Bool {
         (left.schedule, left.stamp) == (right.schedule, right.stamp)
     }

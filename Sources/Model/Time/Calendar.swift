@@ -4,8 +4,8 @@
 /// followed a wrong jump at once, messages would expire and be deleted for good. To prevent this, the calendar accepts
 /// a jump only after the jump has lasted for some time. Until then, the calendar advances with a monotonic clock.
 package struct Calendar: Sendable {
-    /// The largest difference from the system clock that the calendar accepts immediately: 1 s. This is well above the
-    /// 128 ms at which NTP starts to correct a clock with a jump (RFC 5905 §11.2).
+    /// If the system's clock differs from the calendar by at most this much (1 s), the calendar follows it immediately.
+    /// For comparison, NTP makes a clock jump once it is wrong by more than 128 ms (RFC 5905 §11.2).
     package static let tolerance: Duration = .seconds(1)
     /// How long a jump must last before it is accepted: 10 minutes.
     package static let adoptionDelay: Duration = .seconds(600)
@@ -15,7 +15,7 @@ package struct Calendar: Sendable {
     private var offset: Int64
     private var jump: Jump?
 
-    /// A new offset of the system's clock, and when it was first seen.
+    /// A jump of the system's clock: its new offset from the monotonic clock, and when that offset was first seen.
     private struct Jump {
         let offset: Int64
         let since: MonotonicTime
@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of the calendar. Normally 0. The two differ only after the
-    /// system's clock has jumped, until the calendar accepts the jump.
+    /// How many milliseconds the system's clock is ahead of the calendar. Normally 0. The two differ only while the
+    /// calendar has not yet accepted a jump of the system's clock.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

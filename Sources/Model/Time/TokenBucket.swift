@@ -4,7 +4,7 @@ package struct TokenBucket: Sendable {
     package static let largest = 1_000_000_000
 
     private let perSecond: Int64
-    /// The capacity in billionths of a token, so that nothing is lost by rounding.
+    /// The bucket's capacity, in billionths of a token. This unit is small enough that nothing is lost by rounding.
     private let full: Int64
     /// The tokens in the bucket, in billionths of a token. The value is negative while the bucket is in debt.
     private var level: Int64

@@ -3,8 +3,9 @@
 /// A filter without wildcards needs one dictionary lookup. Filters with wildcards are stored in a trie, keyed by topic
 /// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters.
 ///
-/// A search follows both the name's level and `+` at each node. It therefore visits one path for each arrangement of
-/// wildcards among the filters. The caller must limit the number of arrangements that a client can add.
+/// At each tree node, a search follows two children: one for the name's next level and one for `+`. So it visits one
+/// path for each arrangement of wildcards in use: `a/+/c` and `+/b/c` are two paths. The caller must limit how many
+/// different arrangements a client can add.
 package struct FilterTree<Value> {
     /// How many filters a tree node holds before it splits.
     static var bucketSize: Int { 16 }
@@ -40,7 +41,7 @@ package struct FilterTree<Value> {
     /// Changes a filter's value in place. If the value becomes nil, the filter is removed.
     package mutating func edit<Outcome>(_ filter: TopicFilter, _ change: (inout Value?) -> Outcome) -> Outcome {
         var value = self[filter]
-        // Remove the value from the tree first, so that changing it does not copy it.
+        // Remove the value from the tree first, so that the change does not trigger a copy-on-write.
         if value != nil { self[filter] = nil }
         defer { if let value { self[filter] = value } }
         return change(&value)
@@ -57,7 +58,7 @@ package struct FilterTree<Value> {
         return found
     }
 
-    /// The filters that start with the same levels.
+    /// A tree node. It groups the filters that start with the same levels.
     fileprivate struct Node {
         /// The filters that are stored in this tree node. For example, the node for `a/b` stores the filter `a/b/#`.
         ///

@@ -66,13 +66,13 @@ package final class TopicDefinition: Equatable, Sendable {
             && permission == other.permission
     }
 
-    /// Whether this is the generation that a writer expects. A writer that passes nil accepts every generation.
+    /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
     /// Whether this topic is the dead-letter topic of `source`.
     ///
-    /// The name alone is not enough, because this topic may be left over from a deleted topic with the same name as
-    /// `source`. In that case, its generation is lower than that of `source`.
+    /// The name alone is not enough. If `source` was deleted and created again, this topic may still hold the dead
+    /// letters of the deleted topic. In that case, this topic has a lower generation than `source`.
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && generation >= source.generation
     }

@@ -2,7 +2,7 @@
 ///
 /// Swift normalizes strings to compare them, which takes up to 60 µs for a level full of combining marks. So a level is
 /// hashed once, and then only the hashes are compared. Different Unicode spellings of a text have the same hash. The
-/// hash has 64 bits and a random key for each process, so a client cannot find two levels that collide.
+/// hash has 64 bits, and each process seeds it with a random key. So a client cannot find two levels that collide.
 struct TopicLevel: Hashable, Sendable {
     /// The wildcard `+`.
     static let one = TopicLevel(value: 0)

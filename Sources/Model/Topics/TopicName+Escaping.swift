@@ -1,11 +1,11 @@
-// Other protocols allow names that are not valid topic names in Roost. Escaping maps each of these names to its own
-// valid topic name.
+// Other protocols allow names that are not valid topic names in Roost. Escaping turns such a name into a valid topic
+// name. Different names give different results.
 extension TopicName {
     /// Creates the topic name for a channel or topic of another protocol.
     ///
     /// Forbidden characters are percent-encoded: `a,b` becomes `a%2Cb`. If a level of the name is not in Unicode
-    /// Normalization Form C (NFC), its non-ASCII characters are percent-encoded too. A result of more than 255 bytes is
-    /// cut, and ends with a hash of the whole name.
+    /// Normalization Form C (NFC), its non-ASCII characters are percent-encoded too. If the result is longer than 255
+    /// bytes, its end is replaced with a hash of the whole original name.
     ///
     /// - Throws: ``TopicNameError/empty`` for an empty name.
     package init(escaping name: String) throws(TopicNameError) {
@@ -46,8 +46,8 @@ extension TopicName {
                 bytes.append(byte)
             }
         }
-        // Use the decoded name only if escaping it gives this topic name again. Otherwise, two different topic names
-        // could decode to the same name, and one topic could pose as the other.
+        // Check the round trip: use the decoded name only if it escapes back to this topic name. Otherwise, two
+        // different topic names could decode to the same name, and one topic could pose as the other.
         guard let name = String(validating: bytes, as: UTF8.self), (try? TopicName(escaping: name)) == self else {
             return text
         }
@@ -59,7 +59,7 @@ extension TopicName {
         text.utf8.count > Self.maximumLength - 4 && text.utf8.suffix(Self.hashSuffixLength).starts(with: "%~".utf8)
     }
 
-    /// The length of `%~` and the hash in bytes.
+    /// The length in bytes of the suffix of a shortened name: `%~` followed by the hash.
     private static let hashSuffixLength = 26
     private static let hexadecimalDigits = Array("0123456789ABCDEF".utf8)
 
@@ -86,7 +86,7 @@ extension TopicName {
         for index in level.indices where escaped.count <= maximumLength {
             let (byte, rest) = (level[index], level[(index + 1)...])
             switch byte {
-            // A percent sign stays as it is unless it could be mistaken for an escape.
+            // A percent sign is escaped only if it could be mistaken for the start of an escape sequence.
             case UInt8(ascii: "%"): isEscaped = escapedByte(startOf: rest) != nil || rest.first == UInt8(ascii: "~")
             case ..<0x80: isEscaped = mayBeEscaped(byte)
             // A continuation byte is treated like the first byte of its code point.

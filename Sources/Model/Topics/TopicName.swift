@@ -2,8 +2,8 @@
 /// `#`.
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
-    /// The hash of `text`, computed once. Swift normalizes a string each time it hashes it. For a name full of
-    /// combining marks this takes 30 µs, and a single subscription needs dozens of lookups.
+    /// The hash of `text`, cached because Swift normalizes a string every time it computes the hash. That takes 30 µs
+    /// for a name full of combining marks, and a single subscription needs dozens of lookups.
     fileprivate let textHash: UInt32
 
     /// The maximum length of a name, in bytes of UTF-8.
@@ -23,10 +23,10 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
 
-    /// The prefix of dead-letter topics. The rest of the name is the topic that the messages come from.
+    /// The prefix of dead-letter topics. For example, the dead letters of `orders` go to `$dead/orders`.
     package static let deadLetterPrefix = "$dead/"
 
-    /// The maximum name length of a topic that can have a dead-letter topic, in bytes of UTF-8.
+    /// A topic can have a dead-letter topic only if its name is at most this long, in bytes of UTF-8.
     package static let maximumLengthWithDeadLetters = maximumLength - deadLetterPrefix.utf8.count
 
     /// The name of this topic's dead-letter topic; nil if it would be longer than ``maximumLength``.
@@ -36,7 +36,8 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// For a dead-letter topic, the topic that its messages come from; nil for other topics.
     package var deadLetterSource: TopicName? {
-        // Compare bytes, because the prefix's slash and a combining mark after it form a single `Character`.
+        // Compare bytes, not characters. If the source's name starts with a combining mark, Swift joins that mark and
+        // the prefix's slash into a single `Character`.
         let prefix = Self.deadLetterPrefix.utf8
         guard text.utf8.starts(with: prefix), text.utf8.count > prefix.count else { return nil }
         return TopicName(checked: String(decoding: text.utf8.dropFirst(prefix.count), as: UTF8.self))
@@ -45,7 +46,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The log of operators' actions. Only nodes write to it, and only users with the right to monitor can read it.
     package static let audit = TopicName(checked: "$audit")
 
-    /// The topic whose responders translate questions into SQL.
+    /// The request/reply topic for translating questions into SQL.
     package static let translations = TopicName(checked: "$query/translate")
 
     /// The table with the retained message of each topic.
@@ -169,8 +170,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return !levels.isEmpty && covers(other.levels, isSystem: other.text.utf8.first == UInt8(ascii: "$"))
     }
 
-    /// Whether this filter matches every name that `other` matches. `other` contains the levels of a name or of a
-    /// filter. This filter must have a wildcard.
+    /// Like `covers(_:)`, but takes the other name or filter already split into levels. Call this only on a filter that
+    /// has a wildcard.
     func covers(_ other: [TopicLevel], isSystem: Bool) -> Bool {
         if isSystem, levels[0].isWildcard { return false }
         for (index, level) in levels.enumerated() {
