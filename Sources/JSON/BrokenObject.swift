@@ -1,4 +1,4 @@
-/// The text of an object that is not valid JSON.
+/// Text that should be a JSON object, but is not valid JSON.
 ///
 /// The node uses this type to find the `id` of an invalid request, because the client waits for a response with that
 /// `id`.
@@ -9,8 +9,8 @@ package struct BrokenObject {
         self.text = text
     }
 
-    /// Returns the first string or number that is the value of `key` in the outermost object, exactly as sent, or `nil`
-    /// if there is none.
+    /// Finds the first occurrence of `key` in the outermost object, and returns its value exactly as sent. Returns
+    /// `nil` if the key is missing, or if the value is neither a string nor a number.
     ///
     /// Reads the text once, and only looks at quotes and brackets. Errors elsewhere in the text do not matter.
     ///

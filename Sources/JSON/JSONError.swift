@@ -32,7 +32,7 @@ package enum JSONError: Error, Equatable, Sendable, CustomStringConvertible {
     case tooDeep(offset: Int, limit: Int)
     /// There is more text after the value.
     case trailing(offset: Int)
-    /// An object has the same key twice, where the reader needs unique keys.
+    /// An object has the same key twice, but the caller requires unique keys.
     case duplicateKey(String, offset: Int)
     /// The value has a different type than the reader expects.
     case wrongKind(found: JSONView.Kind, expected: JSONView.Kind, offset: Int)

@@ -1,7 +1,7 @@
-/// Parses bytes as JSON and traps if the result is inconsistent, for fuzzers and property tests.
+/// An entry point for fuzzers and property tests: parses bytes as JSON, and traps if the result is inconsistent.
 ///
-/// Invalid JSON is fine. In valid JSON, each nested value must parse to the same value on its own, and a round trip
-/// through ``JSONWriter`` must preserve the document's value.
+/// Invalid JSON does not cause a trap. For valid JSON, it checks two things: each nested value gives the same result
+/// when it is parsed on its own, and a round trip through ``JSONWriter`` preserves the document's value.
 /// - Returns: whether the bytes are JSON.
 @discardableResult
 package func fuzzJSON(_ bytes: UnsafeRawBufferPointer) -> Bool {

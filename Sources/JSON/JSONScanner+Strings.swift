@@ -48,7 +48,7 @@ extension JSONScanner {
         return unit
     }
 
-    /// Skips non-ASCII characters. The ranges are from The Unicode Standard, table 3-7.
+    /// Validates and skips non-ASCII characters. The valid UTF-8 byte ranges are from The Unicode Standard, table 3-7.
     private mutating func multibyte() throws(JSONError) {
         while position < end, base[position] >= 0x80 {
             let length: Int

@@ -12,8 +12,8 @@ extension JSONView {
 
     /// The values of an array in order. Empty for other types.
     ///
-    /// Each element takes 32 bytes of memory. For an array of single digits, the result is 16 times as large as the
-    /// JSON text.
+    /// Each element takes 32 bytes of memory. For an array such as `[1,2,3]`, which has 2 bytes of text per element,
+    /// the result is 16 times as large as the JSON text.
     package func elements() -> [JSONView] {
         guard kind == .array else { return [] }
         return walk { walker in
@@ -44,8 +44,8 @@ extension JSONView {
         return members.map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
     }
 
-    /// Returns the first value under `key`, or `nil` if there is none or the value is not an object. Keys are compared
-    /// by code points.
+    /// Returns the value of `key`; the first one if the key occurs more than once. Returns `nil` if the key is missing
+    /// or `self` is not an object. Keys are compared by code points.
     package subscript(key: String) -> JSONView? {
         guard kind == .object else { return nil }
         var key = key
@@ -60,10 +60,10 @@ extension JSONView {
         }
     }
 
-    /// Returns the values under a few keys, in the order of `names`. Reads the text once, and ignores other keys.
+    /// Returns the values of the keys in `names`, in that order. Reads the text once, and ignores other keys.
     ///
     /// - Throws: ``JSONError/duplicateKey(_:offset:)`` if one of the keys occurs twice, or
-    ///   ``JSONError/wrongKind(found:expected:offset:)`` if the value is not an object.
+    ///   ``JSONError/wrongKind(found:expected:offset:)`` if `self` is not an object.
     package func fields(_ names: [StaticString]) throws(JSONError) -> [JSONView?] {
         try requireObject()
         return try walk { (walker) throws(JSONError) -> [JSONView?] in
@@ -99,10 +99,10 @@ extension JSONView {
         }
     }
 
-    /// The members of an object, with the bytes of their unescaped keys and the position of each key.
+    /// The members of an object. Each has its unescaped key as bytes, the key's position in the text, and its value.
     ///
-    /// The keys are bytes because Swift treats canonically equivalent strings as equal, whereas JSON treats them as
-    /// different keys.
+    /// The keys are not `String`s, because Swift treats canonically equivalent strings as equal, such as "é" and "e"
+    /// followed by a combining accent. In JSON, these are different keys.
     func rawMembers() -> [(key: ArraySlice<UInt8>, offset: Int, value: JSONView)] {
         guard kind == .object else { return [] }
         return walk { walker in

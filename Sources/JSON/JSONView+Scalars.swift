@@ -1,9 +1,10 @@
 extension JSONView {
-    /// The unescaped text of a string; `nil` for other types. Very long sequences of combining marks are split, so that
-    /// comparing and hashing the text stays fast.
+    /// The unescaped text of a string; `nil` for other types. An invisible separator is inserted into very long runs of
+    /// combining marks, so that comparing and hashing the text stays fast.
     package var string: String? { exactString?.streamSafe }
 
-    /// The unescaped text of a string; `nil` for other types. Comparing or hashing it can take quadratic time.
+    /// Like ``string``, but leaves long runs of combining marks unchanged. Comparing or hashing the result can
+    /// therefore take quadratic time.
     package var exactString: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
 
     /// The unescaped text of a string in UTF-8; `nil` for other types. If there are no escapes, it is a slice of
@@ -80,7 +81,8 @@ extension JSONView {
         return result[...]
     }
 
-    /// Appends the character of an escape sequence, whose letter is at `position`. Moves `position` past the sequence.
+    /// Decodes an escape sequence, and appends the character to `result`. `position` starts at the byte after the
+    /// backslash, and is moved past the sequence.
     private func appendEscape(at position: inout Int, to result: inout [UInt8]) {
         let letter = text[position]
         position += 1

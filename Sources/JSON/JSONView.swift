@@ -50,7 +50,7 @@ package struct JSONView: Sendable {
     /// The value of a boolean; `nil` for other types.
     package var bool: Bool? { kind == .bool ? text[range.lowerBound] == ASCII.t : nil }
 
-    /// Calls `body` with a walker at the value's first byte.
+    /// Calls `body` with a ``JSONWalker`` that is positioned at the value's first byte.
     func walk<Result, Failure: Error>(
         _ body: (inout JSONWalker) throws(Failure) -> Result
     ) throws(Failure) -> Result {

@@ -16,7 +16,7 @@ struct JSONWalker {
     let base: UnsafePointer<UInt8>
     /// The position of the next byte.
     var position: Int
-    /// The end of the value.
+    /// The position just after the last byte of the value that is being read.
     let end: Int
 
     /// Returns the next element of an array, or `nil` at its end. Call ``enter()`` before the first element.

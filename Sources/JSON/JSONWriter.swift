@@ -4,7 +4,7 @@
 package struct JSONWriter: Sendable {
     /// The text written so far.
     package private(set) var bytes: [UInt8]
-    /// Whether the next value follows another one on the same level.
+    /// Whether the current array or object already has a value, so that a comma must be written before the next one.
     private var needsComma = false
 
     /// - Parameter capacity: the expected length in bytes. The buffer grows if more is written.
@@ -33,7 +33,8 @@ package struct JSONWriter: Sendable {
         needsComma = false
     }
 
-    /// Copies precomputed text that ends with a key, such as `,"topic":`. It must contain its own commas.
+    /// Appends precomputed text that ends with a key, such as `,"topic":`. The text must include any commas, because
+    /// this method adds none.
     ///
     /// This is much faster than ``key(_:)``. Use it in code that runs for every message.
     package mutating func verbatim(_ text: StaticString) {
@@ -61,9 +62,10 @@ package struct JSONWriter: Sendable {
         value.withUTF8 { appendQuoted($0) }
     }
 
-    /// Writes a string. `fill` puts the string's bytes into a temporary buffer of `limit` bytes.
+    /// Writes a string of at most `limit` bytes.
     ///
-    /// - Parameter fill: returns the length of the string. The string must be valid UTF-8 and need no escaping.
+    /// - Parameter fill: writes the string's bytes into a temporary buffer, and returns their count. The string must be
+    ///   valid UTF-8, and must not contain characters that need escaping.
     package mutating func string(upTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int) {
         separate()
         withUnsafeTemporaryAllocation(of: UInt8.self, capacity: limit + 2) { room in

@@ -1,6 +1,6 @@
 extension String {
-    /// The maximum number of consecutive combining marks in ``streamSafe``. A name of 255 bytes cannot have more, so
-    /// `streamSafe` never changes such a name.
+    /// The maximum number of consecutive combining marks in ``streamSafe``. A name of up to 255 bytes is too short to
+    /// exceed this limit, so `streamSafe` never changes it.
     private static var combiningMarkLimit: Int { 128 }
 
     /// The text, with the invisible U+034F inserted into very long runs of combining marks (as in UAX #15 §13).
@@ -23,7 +23,7 @@ extension String {
 }
 
 extension Unicode.Scalar {
-    /// Whether normalization sorts this code point among its neighbors.
+    /// Whether Unicode normalization may reorder this code point, as it does with adjacent combining marks.
     fileprivate var isReordered: Bool {
         switch value {
         case ..<0x300: false
