@@ -1,6 +1,6 @@
 import Model
 
-/// The state that cannot be rebuilt from the log's files once old segments are deleted.
+/// A snapshot of the state that the log could no longer rebuild from its segments after deleting the old ones.
 struct Checkpoint: Sendable {
     var registry = Registry()
     var vector = VersionVector()
@@ -94,8 +94,8 @@ struct Checkpoint: Sendable {
     }
 }
 
-/// The format of a small file that is always written as a whole: magic (8 bytes), version, length, CRC of the content,
-/// content.
+/// The format of a small file that is always written as a whole. A header precedes the content: a magic number (8
+/// bytes), the format version, the content's length and the content's CRC.
 enum ChecksummedFile {
     private static let headerSize = 24
 

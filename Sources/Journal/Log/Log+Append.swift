@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // This record depends on its writer's system records (changes to topics and members) up to `record.seen`. The
-        // node accepted the record, so it must have had those system records. Count them as received, even if some of
-        // them are damaged now.
+        // The record's writer had already written its system records (changes to topics and members) up to
+        // `record.seen`. This node accepts a record only after those system records. So count them as received, even if
+        // some of them are damaged now.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -191,8 +191,7 @@ extension Log {
         for entry in dropped { markDead(entry) }
     }
 
-    /// Applies a purge record to the registry. If the record marks a known topic as deleted, drops that topic's
-    /// indexes.
+    /// Applies a purge record to the registry. If the purge deletes a known topic, also drops that topic's indexes.
     mutating func merge(_ purge: PurgeRecord) {
         let name = registry.name(in: purge)
         registry.merge(purge)
@@ -204,8 +203,8 @@ extension Log {
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Check only the topic's recent generations (a topic gets a new generation each time it is created). The
-        // indexes of older generations were dropped when those generations were deleted.
+        // Check only the most recently deleted generations. The indexes of older generations were already dropped when
+        // those generations were deleted.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }

@@ -6,9 +6,9 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time, used to remove old messages from ``Recovered/recent``. The list keeps the
-    ///   messages within the duplicate window. The window is measured back from the newest message whose time is not
-    ///   after `now`. Pass nil to keep messages of any age.
+    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to the messages within the duplicate
+    ///   window. The window ends at the newest message, ignoring messages with a time later than `now`. Pass nil to
+    ///   keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -25,7 +25,7 @@ struct Recovery {
     /// The location up to which the log is known to be durable, according to the checkpoint and the valid batch
     /// headers.
     var durable = LogLocation.start
-    /// The last local sequence number before the most recent damage; nil if no damage was found.
+    /// The local sequence number of the last record before the most recently found damage; nil if no damage was found.
     var holeAfter: UInt64?
     /// The local sequence number of the last record that was read from a segment.
     var readThrough: UInt64 = 0
@@ -120,8 +120,8 @@ struct Recovery {
         }
     }
 
-    /// Finds how far the log is known to be synced. Each batch header stores how far the log was synced when the batch
-    /// was written. This location only moves forward, so it is enough to read the last segment that contains a batch.
+    /// Finds how far the log is known to be synced. Each batch header stores the synced location at the time the batch
+    /// was written. That location only moves forward, so only the newest segment with a batch needs to be read.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -144,9 +144,9 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the duplicate window back from the newest message, not from `now`. If the clock has jumped ahead,
-            // the messages published just before the restart would otherwise seem too old, and their ids would be
-            // discarded.
+            // Measure the duplicate window back from the newest message, not from `now`, because the clock may have
+            // jumped ahead. Measured from `now`, messages published just before the restart would then seem too old,
+            // and their ids would be discarded.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }
@@ -183,8 +183,8 @@ struct Recovery {
         log.appendedThrough = max(log.appendedThrough, readThrough)
         log.syncProgress.advance(to: log.segments.end, through: log.appendedThrough)
         log.cache = RecordCache(after: log.appendedThrough)
-        // If the active segment's file has lost its end, start a new segment. Records appended to the short file would
-        // land at the wrong byte positions.
+        // If the active segment's file is shorter than the log expects, start a new segment. Records appended to the
+        // truncated file would land at the wrong byte positions.
         if let active = log.segments.active, active.holes.last?.upperBound == active.size {
             let size = try storage { storage throws(StorageError) in
                 try storage.list().contains(active.name) ? try storage.size(of: active.name) : 0

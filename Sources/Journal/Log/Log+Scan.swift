@@ -3,8 +3,8 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// How far the scan has read in each slot (hash bucket of topics): the position of the last record. The array index
-    /// is the slot.
+    /// The position of the last record that the scan has read in each slot, indexed by slot. A slot is a hash bucket of
+    /// topics.
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?
@@ -86,8 +86,8 @@ extension Log {
             budget -= max(1, step.bytes.count)
             for each in step.found {
                 if case .damage(let range) = each, repairs.isEnabled, !segment.isKnownDamaged(range) {
-                    // Stop at new damage. The records in the damaged range must not be reported as permanently missing
-                    // before the segment has been examined.
+                    // Stop at newly found damage. Until the segment has been examined, the scan must not report the
+                    // damaged records as permanently missing.
                     (progress.suspect, progress.chunk.isHeldUp) = (segment.number, true)
                     return false
                 }
@@ -143,9 +143,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // A record depends on earlier system records (changes to topics and members). The receiving node needs
-            // either those system records or a note that they no longer exist. Otherwise it rejects this record. So add
-            // that note first.
+            // A record depends on earlier system records (changes to topics and members). The receiving node rejects
+            // the record unless it has those system records or knows that they no longer exist. So first report any
+            // missing ones as absent.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -157,8 +157,8 @@ extension Log {
         return true
     }
 
-    /// Adds a note to the chunk that the records up to `position` are absent: this log no longer has them. Returns
-    /// false if some of these records may still be repaired.
+    /// Adds a note to the chunk that this log no longer has the records up to `position`. If some of those records may
+    /// still be repaired, adds nothing and returns false.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {

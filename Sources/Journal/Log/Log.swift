@@ -3,8 +3,9 @@ import Model
 /// Stores all records of a node, in the order of their local sequence numbers. The log consists of append-only files,
 /// called segments, and their indexes.
 ///
-/// The log is a value without threads or clocks. Its owner appends, reads and runs compaction. The owner can sync on
-/// another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that the sync is done.
+/// The log is a value type. It starts no threads and reads no clock. Its owner appends, reads and runs compaction. The
+/// owner can sync on another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that the sync is
+/// done.
 package struct Log: Sendable {
     package let settings: LogSettings
     package let storage: any Storage
@@ -14,13 +15,14 @@ package struct Log: Sendable {
     /// The empty index that every disk topic starts with. To save memory, all topics share it until their first change
     /// (copy on write).
     var emptyIndex: MessageIndex
-    /// An index that tells where in the log the recent messages with a message id begin. With it, a restart does not
-    /// have to read the whole log.
+    /// Tells where in the log to start reading to find the recent message ids, so that a restart does not have to read
+    /// the whole log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage = RingUsage()
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
-    /// The last appended position of every journal (the records of one process for one group of topics).
+    /// The position of the last appended record in each journal. A journal is the sequence of records that one node
+    /// process wrote for one group of topics.
     package internal(set) var vector = VersionVector()
     var epochs = Epochs()
     /// The local sequence number of the last appended record.

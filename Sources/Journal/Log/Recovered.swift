@@ -6,7 +6,7 @@ package struct Recovered: Sendable {
     package var lastSequence: UInt64 = 0
     package var vector = VersionVector()
     package var registry = Registry()
-    /// The last offset of every partition, by topic. Deleted generations are left out.
+    /// The last offset of every partition, by topic. Partitions from before a topic was deleted are left out.
     package var heads: [TopicName: Cursor] = [:]
     /// The time of each node's newest record.
     package var lastTimes: [NodeID: HybridTime] = [:]
@@ -29,7 +29,7 @@ package struct Recovered: Sendable {
     package init() {}
 }
 
-/// What is needed to recognize a duplicate of a message.
+/// The details of a recent message that are needed to recognize a later duplicate.
 package struct RecentMessage: Sendable, Equatable {
     package let key: RepeatKey
     package let partition: Partition

@@ -24,8 +24,8 @@ extension Recovery {
             isRewritten = true
         case .valid(let previous):
             markTruncated(before: previous)
-            // After a power failure, this segment may exist even though the end of the previous segment never reached
-            // the disk. In that case, the log ends with the previous segment.
+            // A power failure can leave this segment on disk but lose the end of the previous segment. In that case,
+            // discard this segment: the log ends with the previous one.
             guard
                 isDurable(firstSequence, SegmentFormat.headerSize - 1) || previous == .start
                     || previous == log.segments.end
@@ -37,8 +37,8 @@ extension Recovery {
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:
-            // A segment created just before a power failure may have no header yet. In an older segment, a bad header
-            // counts as damage, and the rest of the file is still read.
+            // A segment created just before a power failure may have no header yet, and is discarded. If the header is
+            // known to have been synced, treat it as damage instead, and still read the rest of the file.
             guard isDurable(firstSequence, SegmentFormat.headerSize - 1) else {
                 recovered.truncated = LogHole(file: name, from: 0, to: bytes.count)
                 log.segments.append(firstSequence: firstSequence, size: 0)
@@ -61,8 +61,8 @@ extension Recovery {
         return isWhole
     }
 
-    /// Detects a truncated segment. If the next segment's header says that the previous file was longer, marks the
-    /// missing end of that file as damaged.
+    /// Checks whether the previous segment's file was truncated. `location` comes from the current segment's header and
+    /// says where that file should end. If the file is shorter, marks the missing bytes as damaged.
     private mutating func markTruncated(before location: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == location.segment,
             !last.isRewritten, last.size < location.length, isDurable(location.segment, location.length - 1)
@@ -166,7 +166,7 @@ extension Recovery {
         pending.removeAll(keepingCapacity: true)
     }
 
-    /// Adds a message with an id to the recent messages, so that later duplicates are recognized.
+    /// If the record is a message with an id, adds it to the recent messages so that later duplicates are recognized.
     mutating func addRecentMessage(_ record: Record) {
         guard let message = record.message, let key = RepeatKey(message) else { return }
         recovered.recent.append(

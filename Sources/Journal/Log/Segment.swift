@@ -11,8 +11,8 @@ package struct Segment: Sendable {
     package var size: Int
     /// The total size of the retained messages in this segment, in bytes on disk.
     package var liveBytes = 0
-    /// The total size of the system records (changes to topics and members) in bytes. The segment can be deleted even
-    /// if it has such records, because a checkpoint preserves their effect.
+    /// The total size of the system records (changes to topics and members) in bytes. These records do not prevent
+    /// deleting the segment, because a checkpoint preserves their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
@@ -28,8 +28,8 @@ package struct Segment: Sendable {
     var holes: [Range<Int>] = []
     /// Whether the segment was rewritten. Its header then contains its length.
     var isRewritten = false
-    /// How many times this process has replaced the segment's file. If the number changes while another thread is
-    /// reading the file, that thread's result is invalid.
+    /// How many times this process has replaced the segment's file. If `revision` changes while another thread is
+    /// reading the file, the data that the thread has read is invalid.
     var revision = 0
 
     static let markInterval = 64 << 10

@@ -38,12 +38,12 @@ package struct Segments: Sendable {
         order.last == number ? order.count - 1 : indexes[number]
     }
 
-    /// Adds an active segment.
+    /// Adds a new segment, which becomes the active one.
     package mutating func append(firstSequence: UInt64, size: Int) {
         append(Segment(number: nextNumber, firstSequence: firstSequence, size: size))
     }
 
-    /// Adds an active segment whose number is at least ``nextNumber``.
+    /// Adds a segment, which becomes the active one. Its number must be at least ``nextNumber``.
     mutating func append(_ segment: Segment) {
         indexes[segment.number] = all.count
         all.append(segment)
@@ -58,7 +58,8 @@ package struct Segments: Sendable {
         indexes = Dictionary(uniqueKeysWithValues: zip(order, 0...))
     }
 
-    /// Subtracts the size of a dropped message from a segment's `liveBytes`. Does nothing if the segment was deleted.
+    /// Reduces a segment's `liveBytes` by the size of a message that was dropped. Does nothing if the segment was
+    /// deleted.
     package mutating func subtractLiveBytes(_ size: Int, from number: UInt32) {
         if let index = index(of: number) { all[index].liveBytes -= size }
     }

@@ -19,7 +19,7 @@ package struct SyncProgress: Sendable {
 
     package mutating func markDirectoryDirty() { isDirectoryDirty = true }
 
-    /// Must be called just before a sync that also syncs the directory.
+    /// Clears ``isDirectoryDirty``. Call it just before a sync that includes the directory.
     package mutating func markDirectoryIncluded() { isDirectoryDirty = false }
 
     /// Marks everything up to a location and a local sequence number as durable.

@@ -14,14 +14,14 @@ struct ClockOffsets: Sendable {
         self.own = own
     }
 
-    /// Stores the current time of another node's clock.
+    /// Stores the offset between another node's clock, which reads `clock`, and this node's clock, which reads `wall`.
     mutating func learn(_ clock: WallTime, of node: NodeID, at wall: WallTime) {
         offsets[node] = wall.milliseconds.subtractingWithSaturation(clock.milliseconds)
     }
 
     /// Converts a time from the clock of the node `origin` to this node's clock.
     ///
-    /// If that node has not reported its clock, this method borrows the offset of another node: the offset that is
+    /// If that node has not reported its clock, its offset is unknown. The method then uses the known offset that is
     /// closest to zero.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }

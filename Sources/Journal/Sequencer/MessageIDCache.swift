@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// The message ids seen within the duplicate window, used to detect repeated publishes. Both the age and the number of
-/// the ids are limited.
+/// Remembers the message ids of the duplicate window, to detect repeated publishes. An id is evicted when it is too old
+/// or when the cache is full.
 ///
 /// The age of an id is measured from its arrival, by this node's clock, and the oldest ids are evicted first. A message
 /// with a wrong timestamp in the future therefore cannot make other ids expire.
@@ -11,8 +11,8 @@ struct MessageIDCache {
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// If another process published the message first and this node then stored a copy, the local sequence number
-        /// of that copy. Otherwise nil.
+        /// Set if a client published the message through another process, then repeated the publish here, and this node
+        /// stored the repeat too. The value is the local sequence number of the repeat.
         var duplicate: UInt64?
     }
 
@@ -49,16 +49,16 @@ struct MessageIDCache {
         return known.receipt
     }
 
-    /// Whether two times are close enough to belong to copies of the same message.
+    /// Whether two timestamps are close enough for their messages to count as duplicates.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// If another process published a message first and this node then stored a copy, returns the local sequence number
-    /// of that copy. Otherwise returns nil.
+    /// Returns the local sequence number of the repeated publish that this node stored for `key`, or nil if there is
+    /// none. A repeat is stored only if the original was published through another process.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }
 
-    /// Adds a message, unless it is already older than the window.
+    /// Adds a message, unless it is already older than the duplicate window.
     ///
     /// - Parameters:
     /// - written: when the message was written, by this node's clock.

@@ -23,8 +23,8 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// The value of the row being deleted. It is nil if the change is not a deletion, or if the row changed after
-        /// the caller read its value.
+        /// For a deletion, the value that the row had before. Nil for other changes, and nil if the row changed after
+        /// the caller read that value.
         var formerPayload: [UInt8]?
     }
 
@@ -54,8 +54,8 @@ struct RowHeads: Sendable {
 
     private func hasRoom(for draft: Draft) -> Bool {
         // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
-        // Otherwise one user could use up the row limit in other tables, and then nobody could store a consumer's
-        // session.
+        // Without this exception, one user could fill other tables up to the row limit, and then no consumer's session
+        // could be stored.
         count < limit || draft.topic == .consumers
             || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
     }

@@ -11,8 +11,8 @@ package struct Sequencer: Sendable {
     package let origin: Origin
     /// The last assigned local sequence number.
     package private(set) var sequence: UInt64
-    /// The last position that this node has in every journal (the records of one process for one group of topics).
-    /// Includes records that are not synced yet.
+    /// For each journal, the position of the last record that this node has, even if that record is not synced yet. A
+    /// journal holds the records that one process wrote for one group of topics.
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
@@ -55,7 +55,7 @@ package struct Sequencer: Sendable {
     /// hold.
     package var recentWindow: Duration { recent.window(at: clock.last) }
 
-    /// The last offsets of a topic's current generation; empty for an unknown topic.
+    /// The last offset of each partition in a topic's current generation; empty for an unknown topic.
     package func heads(of name: TopicName) -> Cursor {
         guard let topic = registry.topic(name) else { return Cursor() }
         return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
@@ -69,7 +69,7 @@ package struct Sequencer: Sendable {
         return heads[TopicGeneration(name: name, generation: topic.generation)]?[partition] ?? 0
     }
 
-    /// Stores the current time of another node's clock.
+    /// Stores the offset between another node's clock, which reads `clock`, and this node's clock, which reads `wall`.
     package mutating func learn(_ clock: WallTime, of node: NodeID, at wall: WallTime) {
         clockOffsets.learn(clock, of: node, at: wall)
     }
@@ -88,7 +88,7 @@ package struct Sequencer: Sendable {
         }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
-        // If the topic was deleted after the earlier message was published, the id can be used again.
+        // A message id counts only within one generation of the topic. Deleting the topic frees the id for reuse.
         let known = key.flatMap { find($0, draft, at: time) }
             .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
@@ -129,25 +129,25 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Finds the earlier message of which the draft is a duplicate.
+    /// If the draft is a duplicate, returns the receipt of the original message.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
         // A duplicate can have a very different timestamp if one node's clock is wrong. So also search by arrival time.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original message has a timestamp in the future. A stored copy would inherit that timestamp, and after
-            // a restart this node's clock would jump forward to it. So if the draft must be stored, treat it as a new
-            // message and not as a copy.
+            // The original message has a timestamp in the future. If the draft were stored as its duplicate, it would
+            // inherit that timestamp, and this node's clock would jump forward to it after a restart. So if the draft
+            // must be stored, treat it as a new message.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// Chooses the timestamp for this node's own copy of a message.
+    /// Chooses the timestamp for a duplicate that this node must store.
     ///
-    /// Nodes recognize two messages as copies only if their timestamps are close. So the copy gets the current time
-    /// only if that time is close to the original's timestamp. Otherwise it gets the original's timestamp plus one
+    /// Nodes recognize two messages as duplicates only if their timestamps are close. So the duplicate gets the current
+    /// time only if that time is close to the original's timestamp. Otherwise it gets the original's timestamp plus one
     /// tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
@@ -176,7 +176,8 @@ package struct Sequencer: Sendable {
 
     /// Sequences new settings of a topic. A setting that is nil stays as it is.
     ///
-    /// - Parameter known: if not nil, the change is refused unless the topic still has these permissions.
+    /// - Parameter known: the definition that the caller used to check permissions, or nil. If the topic's permissions
+    ///   have changed since then, the call is refused.
     package mutating func change(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?,
         authorizedBy known: TopicDefinition? = nil, at wall: WallTime, into batch: inout [Sequenced]
@@ -192,7 +193,8 @@ package struct Sequencer: Sendable {
 
     /// Sequences the deletion of a topic. Returns its last definition.
     ///
-    /// - Parameter known: if not nil, the deletion is refused unless the topic still has these permissions.
+    /// - Parameter known: the definition that the caller used to check permissions, or nil. If the topic's permissions
+    ///   have changed since then, the call is refused.
     package mutating func destroy(
         _ name: TopicName, authorizedBy known: TopicDefinition? = nil, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
@@ -292,8 +294,9 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen this record before. But the stored record may have been damaged at startup, and then
-            // repaired. So if it is a table row, merge it again: the row's next version must be based on it.
+            // This node has seen the record before. But the log may have been found damaged at startup, and a peer may
+            // be resending the record as a repair. So if the record is a table row, merge it again: the row's next
+            // version must be based on it.
             _ = mergeRow(record)
             return .known
         }
@@ -304,8 +307,8 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Skips a range of journal positions whose records no longer exist on any node. Returns false if the range does
-    /// not continue from the last known position.
+    /// Skips a range of journal positions whose records no longer exist on any node. Returns false if there is a gap
+    /// between the last known position and the start of the range.
     package mutating func skip(_ run: Model.AbsentRange) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
@@ -411,8 +414,8 @@ package struct Sequencer: Sendable {
         case shown
         /// The message has expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// The message is a duplicate with an earlier timestamp than the copy that arrived first. Subscribers skip it;
-        /// queue groups receive it.
+        /// The same message was published twice, and this one arrived second but has the earlier timestamp. Subscribers
+        /// skip it; queue groups receive it.
         case earlierCopy
     }
 
@@ -438,7 +441,7 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// If `transition` creates a topic, adds the last offsets of the messages that the topic already has.
+    /// If `transition` creates a topic, returns the transition with the topic's last offsets filled in.
     ///
     /// A new topic can already have messages. For example, node A creates the topic and node B publishes to it. B's
     /// messages can reach this node before A's record does.
@@ -459,9 +462,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// Converts the receipt of an original message to the receipt of its duplicate. The publisher gets its
-    /// acknowledgement only when the record with the local sequence number `sequence` has reached the requested ack
-    /// level.
+    /// Converts the receipt of an original message to the receipt of its duplicate. `sequence` is the local sequence
+    /// number of the record that must reach the requested ack level before the publisher gets its acknowledgement.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

@@ -8,7 +8,7 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case topicChanged
     /// The topic is a table, but the message is not a row.
     case notAStream
-    /// The table's permissions, or the row's list of allowed readers, forbid this change.
+    /// The publisher may not make this change, because of the table's permissions or the row's list of readers.
     case rowForbidden(RowEvent)
     /// The change would remove the table's owner from the row's readers.
     case rowHiddenFromOwner

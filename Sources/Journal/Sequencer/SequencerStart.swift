@@ -11,7 +11,7 @@ package struct SequencerStart: Sendable {
     package var registry: Registry
     /// The last offset of every partition, by topic and generation.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
-    /// The latest timestamp of any record that this node has written, including records from before earlier restarts.
+    /// The latest timestamp of any record that this node has written, in this run or before a restart.
     package var time: HybridTime
     /// The messages that have an id and are within the duplicate window, oldest first.
     package var recent: [RecentMessage]
@@ -36,10 +36,10 @@ package struct SequencerStart: Sendable {
     ///
     /// The estimate is the message's timestamp, with two corrections:
     ///
-    /// - A time before the start of this process becomes the start time. The message's real age is unknown until the
-    ///   peers report their clocks.
-    /// - If a message's time is later than the estimate for the next message, the time is lowered to that estimate.
-    ///   This corrects timestamps that are wrongly in the future.
+    /// - A timestamp from before this process started is raised to the start time. The message's real age is unknown
+    ///   until the peers report their clocks.
+    /// - No estimate may be later than that of the next message, so it is lowered if necessary. This corrects
+    ///   timestamps that are wrongly in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -75,14 +75,15 @@ package struct TopicGeneration: Hashable, Sendable {
 
 /// The limits of the sequencer.
 package struct SequencerSettings: Sendable {
-    /// The maximum time between two messages with the same key for them to count as duplicates.
+    /// Two messages count as duplicates if they have the same ``RepeatKey`` and are at most this far apart in time.
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
     /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`.
     ///
-    /// One user who fills the tables must not block all other users. So the limit can be exceeded by 25%, but each user
-    /// can add only 5%. With the default of 1,000,000 rows, that is 250,000 extra rows in total, and 50,000 per user.
+    /// One user who fills the tables must not block all other users. So there is a reserve of 25% above the limit, and
+    /// each user can add rows to it up to 5% of the limit. With the default of 1,000,000 rows, that is 250,000 extra
+    /// rows in total, and 50,000 per user.
     package var rows = 1_000_000
 
     package init() {}

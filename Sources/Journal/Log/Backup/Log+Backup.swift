@@ -22,8 +22,8 @@ extension Log {
     /// The name prefix of the hard links. Links left by an earlier process are deleted at startup.
     static let backupPrefix = "backup-"
 
-    /// Starts a backup of everything appended so far. Closes the active segment and syncs the log, so that the listed
-    /// files no longer change.
+    /// Starts a backup of everything appended so far, and returns the backup's files. First closes the active segment
+    /// and syncs the log, so that these files no longer change.
     ///
     /// No data is copied. Each file gets a hard link, which preserves the content even if compaction or a repair
     /// replaces the file.

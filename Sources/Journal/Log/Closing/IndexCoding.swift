@@ -8,7 +8,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Reads what ``ByteWriter/array(_:)`` wrote, with a single copy.
+    /// Reads an array that ``ByteWriter/array(_:)`` wrote. Copies all elements in one operation.
     mutating func array<Number: FixedWidthInteger & BitwiseCopyable>() throws(FormatError) -> [Number] {
         let bytes = try lengthPrefixed()
         let (count, rest) = bytes.count.quotientAndRemainder(dividingBy: MemoryLayout<Number>.stride)

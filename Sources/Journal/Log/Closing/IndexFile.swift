@@ -105,7 +105,7 @@ extension Recovery {
         let restored: Log?
         do {
             restored = try readIndexes(names)
-            // The log changes from now on, so the file is no longer valid.
+            // Delete the index file, because the log is about to change and the file would become stale.
             try log.storage.remove(IndexFile.name)
         } catch {
             throw .storage(error)
@@ -160,7 +160,8 @@ extension Recovery {
         return true
     }
 
-    /// Reads the messages whose ids are still within the duplicate window.
+    /// Restores the message ids that are used to detect duplicates. Reads them from the stored messages that are still
+    /// within the duplicate window.
     private mutating func readRecentIDs() throws(LogError) {
         let oldest = now.map { $0 - log.settings.duplicateWindow }
         guard let start = log.recentIDs.start(since: oldest) else { return }

@@ -1,12 +1,12 @@
-/// The files that the last compaction wrote, and whether a compaction is running now.
+/// The state of compaction: whether one is running, and which files the last one wrote.
 package struct CompactionProgress: Sendable {
-    /// Whether a thread is doing the work of a ``CompactionTicket``. Repairs wait until that work is done.
+    /// Whether a thread is performing a compaction job (a ``CompactionTicket``). Repairs wait until the job is done.
     package private(set) var isRunning = false
     /// The file name of the newest checkpoint.
     package private(set) var checkpoint: String?
     /// The last local sequence number that the newest checkpoint covers.
     package private(set) var checkpointed: UInt64 = 0
-    /// The content of the segment lengths file.
+    /// The current content of the file that stores the length of each closed segment.
     var lengths = SegmentLengths()
 
     package init() {}
@@ -15,7 +15,8 @@ package struct CompactionProgress: Sendable {
 
     package mutating func markIdle() { isRunning = false }
 
-    /// Registers a checkpoint that is written and synced, unless a newer one is known.
+    /// Records a checkpoint as the newest one, after it has been written and synced. Does nothing if a newer checkpoint
+    /// is already known.
     package mutating func adopt(checkpoint name: String, through sequence: UInt64) {
         guard checkpoint == nil || sequence >= checkpointed else { return }
         (checkpoint, checkpointed) = (name, sequence)

@@ -50,8 +50,8 @@ package struct CompactionTicket: Sendable {
             case nil: break
             }
         } catch StorageError.full {
-            // The rewrite has failed, but segments without retained messages are still deleted. That may free enough
-            // space for the next attempt.
+            // The disk is too full for the rewrite. Do not throw, so that the compaction still deletes the segments
+            // that hold no retained messages. That may free enough space for the next attempt.
             outcome.lacksRoom = true
         }
     }
@@ -75,7 +75,7 @@ package struct CompactionOutcome: Sendable {
     var hasSyncFailed = false
 }
 
-/// Copies the records that are still retained from a segment into a new file in the same directory.
+/// Rewrites a segment: copies its retained records into a new file in the same directory.
 struct SegmentRewriting: Sendable {
     enum Outcome {
         case written(SegmentDraft)

@@ -16,8 +16,8 @@ extension Log {
         return done
     }
 
-    /// Starts a compaction: applies the retention limits and returns a ticket (the file operations to do) if files must
-    /// be written. The caller performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
+    /// Starts a compaction and applies the retention limits. If files must be written, returns a ticket that describes
+    /// this work. The caller performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
     ///
     /// On a full disk the whole compaction runs in this call, and no ticket is returned.
     package mutating func beginCompaction(
@@ -38,7 +38,8 @@ extension Log {
         return (done, nil)
     }
 
-    /// Completes a compaction: deletes dead segments and replaces the rewritten one.
+    /// Completes a compaction: deletes the segments that hold no retained messages. If a segment was rewritten,
+    /// replaces its old file with the new one.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
         compaction.markIdle()
         let ticket = outcome.ticket
@@ -66,7 +67,7 @@ extension Log {
     private func nextCompaction() -> CompactionTicket? {
         let closed = closedSegments.filter { !isInRepair($0) }
         let dead = deadSegments
-        // On a full disk, rewrite the segment that needs the least space.
+        // On a full disk, rewrite the segment with the fewest retained bytes, because its copy needs the least space.
         let sparse =
             if reserve.isShortOfSpace {
                 closed.filter { isSparse(segments[$0]) }.min { segments[$0].liveBytes < segments[$1].liveBytes }
@@ -89,9 +90,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Unlike `nextSync()`, this method leaves `isDirectoryDirty` set, although its ticket syncs the directory. The
-        // reason is that a regular sync may start later but finish first. If the flag were cleared, the regular sync
-        // would skip the directory. It would then report new files as durable while a crash could still lose them.
+        // Leave `isDirectoryDirty` set (unlike `nextSync()`), although this ticket syncs the directory. A regular sync
+        // may start after this one but finish first. If the flag were cleared, that sync would skip the directory, and
+        // would report new files as durable while a crash could still lose them.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -156,8 +157,8 @@ extension Log {
             || repairs.damaged[number]?.missingRuns.contains { $0.state != .settled } ?? false
     }
 
-    /// Whether a segment contains enough dead bytes to be worth rewriting. On a full disk, it is enough if a tenth of
-    /// the segment is dead.
+    /// Whether a segment is worth rewriting, because enough of its bytes belong to records that are no longer retained.
+    /// On a full disk, a tenth of the segment is enough.
     private func isSparse(_ segment: Segment) -> Bool {
         let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
         let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
@@ -196,13 +197,14 @@ extension Log {
         return done
     }
 
-    /// Deletes dead segments that the last checkpoint covers. This needs no free disk space.
+    /// Deletes the segments that hold no retained messages and that the last checkpoint already covers. This needs no
+    /// free disk space.
     private mutating func dropCovered() throws(StorageError) -> Int {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
         guard !covered.isEmpty else { return 0 }
         if covered.contains(where: { compaction.lengths.lengths[segments[$0].firstSequence] != nil }) {
-            // Delete the lengths file first. If it still listed the deleted segments, the next startup would report
-            // them as lost.
+            // First delete the file that lists the segments and their lengths. If that file still listed the deleted
+            // segments, the next startup would report them as lost.
             do { try storage.remove(SegmentLengths.name) } catch StorageError.missing {}
             try storage.syncDirectory()
             compaction.lengths = SegmentLengths()

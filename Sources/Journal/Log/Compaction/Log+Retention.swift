@@ -2,10 +2,11 @@ import Model
 
 /// The result of a compaction.
 package struct CompactionSummary: Sendable, Equatable {
-    /// The numbers of deleted and of rewritten segments.
+    /// The number of segments that were deleted (`dropped`) and the number that were rewritten (`rewritten`).
     package var dropped = 0
     package var rewritten = 0
-    /// The ended epochs that the log has removed from its indexes. An epoch is the lifetime of one process of a node.
+    /// The old epochs that this compaction removed from the log's indexes. An epoch lasts from a node's start until
+    /// that process exits.
     package var forgotten: [Origin] = []
 
     package init() {}
@@ -13,8 +14,8 @@ package struct CompactionSummary: Sendable, Equatable {
 
 extension Log {
     /// Drops the messages that exceed a topic's retention limits, oldest first. In a disk topic, the oldest message is
-    /// the one with the earliest timestamp, and the origin breaks ties. In a memory topic, it is the message that
-    /// arrived first.
+    /// the one with the earliest timestamp, and equal timestamps are ordered by origin. In a memory topic, it is the
+    /// message that arrived first.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
         enforceRetention(of: definition, at: now)
@@ -68,8 +69,8 @@ extension Log {
         return done
     }
 
-    /// Removes old epochs from the indexes. An epoch is the lifetime of one process of a node. It is removed if it has
-    /// ended, none of its messages is retained, and its last record is older than `epochMemory`.
+    /// Removes old epochs from the indexes. An epoch lasts from a node's start until that process exits. An epoch is
+    /// removed once it has ended, none of its messages is retained, and its last record is older than `epochMemory`.
     private mutating func forgetEpochs(at now: WallTime) -> [Origin] {
         let candidates = epochs.ended(before: now - settings.epochMemory)
         guard !candidates.isEmpty else { return [] }

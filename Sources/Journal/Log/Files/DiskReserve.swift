@@ -2,11 +2,11 @@ import Model
 
 /// Disk space set aside for when the disk is full.
 ///
-/// To free space, the node must first make a few small writes:
+/// Even on a full disk, the node must make a few small writes before it can free any space:
 ///
-/// - a checkpoint, before it deletes segments
-/// - a record, when a topic is deleted
-/// - its identity file, when it starts
+/// - It writes a checkpoint before it deletes segments.
+/// - It writes a record to delete a topic.
+/// - It writes its identity file when it starts.
 ///
 /// These writes may use the reserve. Messages must not use it.
 struct DiskReserve: Sendable {
@@ -50,8 +50,8 @@ struct DiskReserve: Sendable {
 
     /// Tries to allocate the reserve again after the disk was full.
     ///
-    /// The disk counts as full until it has room for twice ``size``: one half for the reserve and one half for new
-    /// messages. Until then, the log keeps a smaller reserve if there is room for it.
+    /// The disk counts as full until it has room for the reserve (``size`` bytes) and the same amount again for new
+    /// messages. Until then, the log keeps a smaller reserve if there is room for one.
     mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShortOfSpace else { return }
         guard size >= Self.minimum else {
@@ -101,7 +101,7 @@ struct DiskReserve: Sendable {
 }
 
 extension Log {
-    /// The name of the reserve's file. Its content has no meaning.
+    /// The name of the file that occupies the reserved disk space. The file's content is irrelevant.
     package static let reserveFileName = DiskReserve.fileName
 
     /// Whether the disk is full. Only records that help to free space should be written then.

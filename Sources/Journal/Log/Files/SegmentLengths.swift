@@ -3,8 +3,8 @@ import Model
 /// The lengths of the closed segments, stored in a small file.
 ///
 /// Recovery uses this file to detect segments that are missing or truncated. Segment headers are not enough, because a
-/// rewritten segment no longer records where the previous segment ends. Recovery skips this check for segments that the
-/// file does not list.
+/// rewritten segment no longer records where the previous segment ends. Recovery checks the lengths of only those
+/// segments that the file lists.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.
     var lengths: [UInt64: Int] = [:]
@@ -42,8 +42,8 @@ extension Log {
             \.number)
     }
 
-    /// Writes the file that stores the lengths of the closed segments, with the new length of the rewritten segment
-    /// `draft`. Call this method before `draft` replaces the old segment file.
+    /// Saves the lengths of the closed segments to disk. `draft` is the rewritten version of one segment, and its
+    /// length is saved in place of the old length. Call this method before `draft` replaces the old segment file.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

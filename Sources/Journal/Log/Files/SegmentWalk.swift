@@ -2,7 +2,8 @@ import Model
 
 /// Iterates over the batches and frames in a part of a segment and checks every checksum.
 ///
-/// After damage it continues with the next valid batch header, or with the next valid frame of the same batch.
+/// When the iterator finds damaged bytes, it skips them and continues with the next valid batch header, or with the
+/// next valid frame of the same batch.
 struct SegmentWalk {
     /// A batch header, a frame or a damaged range.
     enum Found: Equatable {
@@ -15,7 +16,7 @@ struct SegmentWalk {
     private let base: Int
     private var position: Int
     private var batchEnd = 0
-    /// The file position and total length of a batch that extends past the given bytes; nil if there is no such batch.
+    /// Set when the input ends in the middle of a batch. Holds the file position and total length of that batch.
     private(set) var unfinished: (position: Int, length: Int)?
 
     /// - Parameters:
@@ -26,7 +27,7 @@ struct SegmentWalk {
         position = start
     }
 
-    /// Returns the next element of `bytes`, or nil at their end.
+    /// Returns the next batch header, frame or damaged range in `bytes`. Returns nil at the end of the input.
     mutating func next(in bytes: UnsafeRawBufferPointer) -> Found? {
         if position < batchEnd { return frame(in: bytes) }
         guard position < bytes.count, unfinished == nil else { return nil }
@@ -54,8 +55,8 @@ struct SegmentWalk {
                 sequence: bytes.integer(at: payload, as: UInt64.self), position: base + position, size: size,
                 record: payload + SegmentFormat.sequenceSize..<position + size)
         }
-        // The frame is damaged, but its length field may be intact. If the length leads to a valid frame, continue
-        // there. Otherwise, skip the rest of the batch.
+        // The frame is damaged, but its length field may be intact. Use that length to locate the next frame, and
+        // continue there if that frame is valid. Otherwise, skip the rest of the batch.
         let start = position
         position = batchEnd
         if start + SegmentFormat.frameHeaderSize <= batchEnd {

@@ -37,7 +37,7 @@ package protocol Storage: AnyObject, Sendable {
 
     func remove(_ name: String) throws(StorageError)
 
-    /// Renames a file atomically, replacing any existing file with the new name.
+    /// Renames a file atomically. If a file named `newName` already exists, it is replaced.
     func rename(_ name: String, to newName: String) throws(StorageError)
 
     /// Creates a hard link. The content exists until both names are removed.

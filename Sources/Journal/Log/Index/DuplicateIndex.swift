@@ -3,12 +3,13 @@ import OrderedCollections
 
 /// Finds messages that are stored more than once in a topic, for example because a publisher retried on another node.
 ///
-/// Messages are copies of each other if they have the same ``RepeatKey`` and are close in time. The time from one copy
-/// to the next must be at most the duplicate window. For example, with a window of 5 minutes, messages at 12:00, 12:04
-/// and 12:08 are three copies of one message.
+/// Messages are copies of each other if they have the same ``RepeatKey`` and each follows the previous one within the
+/// duplicate window. For example, with a window of 5 minutes, messages at 12:00, 12:04 and 12:08 are three copies of
+/// one message.
 ///
-/// The result does not depend on the order in which the copies arrive, so all nodes agree. A new copy can join two
-/// groups of copies into one group, but it never splits a group.
+/// The result does not depend on the order in which the copies arrive, so all nodes agree. A late arrival can merge two
+/// groups of copies, but it never splits a group. In the example, the messages at 12:00 and 12:08 count as different
+/// messages until the one from 12:04 arrives.
 struct DuplicateIndex: Sendable {
     /// One copy of a message.
     struct Copy: Sendable {
@@ -38,13 +39,13 @@ struct DuplicateIndex: Sendable {
     /// For messages that are stored more than once: maps the local sequence number of each copy to the message's key.
     private var several: [UInt64: UInt64] = [:]
 
-    /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
+    /// The number of keys held in memory, including obsolete keys that ``prune(where:)`` has not freed yet.
     var allocatedCount: Int { groups.count + singles.allocatedCount }
 
     /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. This closure is needed because the log does
-    ///   not notify the index when a message without duplicates is dropped.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because the log does
+    ///   not report when it drops a message that has no duplicates.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -63,7 +64,8 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[cluster])
     }
 
-    /// All copies of the message with this local sequence number; empty if there is only one.
+    /// Returns all copies of a message, given the local sequence number of one copy. The result is empty if the message
+    /// has no duplicates.
     func copies(of sequence: UInt64, window: Duration) -> ArraySlice<Copy> {
         guard let key = several[sequence], let copies = groups[key],
             let index = copies.firstIndex(where: { $0.sequence == sequence })
@@ -94,7 +96,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes the messages that were stored only once and that the log has since dropped.
+    /// Removes a message from the index if it has no duplicates and the log no longer retains it.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
@@ -166,7 +168,8 @@ extension DuplicateIndex {
         }
     }
 
-    /// - Parameter origins: for each partition number, the process (origin) that wrote the partition's messages.
+    /// - Parameter origins: the origin of each partition, indexed by partition number. The origin is the node process
+    ///   that wrote the partition's messages.
     init(from reader: inout ByteReader, origins: [Origin]) throws(FormatError) {
         singles = try SingleCopies(from: &reader, partitions: origins.count)
         let count = try reader.count(upTo: reader.remaining)

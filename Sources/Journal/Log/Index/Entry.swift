@@ -18,11 +18,11 @@ struct Entry: Sendable {
 
     struct Flags: OptionSet, Sendable {
         let rawValue: UInt8
-        /// The message has other copies.
+        /// The topic has stored this message more than once, for example because the publisher retried.
         static let hasCopies = Flags(rawValue: 1)
-        /// Another copy has an earlier time. History and queue groups use that copy.
+        /// A duplicate of this message has an earlier timestamp. History and queue groups use the duplicate instead.
         static let hiddenFromHistory = Flags(rawValue: 2)
-        /// Another copy arrived earlier on this node. Subscribers receive that copy.
+        /// A duplicate of this message arrived earlier on this node. Subscribers receive the duplicate instead.
         static let hiddenFromSubscribers = Flags(rawValue: 4)
         /// The time to live has passed. The message no longer counts towards the `liveBytes` of its segment.
         static let expired = Flags(rawValue: 8)
@@ -53,8 +53,8 @@ extension Entry: Packable {
         static let segment = 5
     }
 
-    /// The valid ranges of the columns, used to check a file. Only some columns are checked: the sequence number, the
-    /// offset, and the fields that have 32 or 8 bits.
+    /// The valid range of each checked column, used to validate entries that are read from a file. The checked columns
+    /// are the sequence number, the offset, and the 32-bit and 8-bit fields.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

@@ -1,13 +1,14 @@
 import Model
 
-/// Tracks the epochs of each node. An epoch is the lifetime of one process of the node. Some time after an epoch has
-/// ended and its messages are gone, the log *forgets* it: it removes the epoch from its indexes.
+/// Tracks the epochs of each node. An epoch lasts from a node's start until that process exits. Some time after an
+/// epoch has ended and its messages are gone, the log removes the epoch from its indexes. The epoch is then called
+/// *forgotten*.
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
     /// The time of the newest record of each origin.
     package private(set) var lastTimes: [Origin: HybridTime] = [:]
-    /// For each node, the newest epoch (process of the node) that the log has removed from its indexes.
+    /// For each node, the newest epoch that has been removed from the log's indexes.
     package private(set) var forgotten: [NodeID: Epoch]
 
     package init(forgotten: [NodeID: Epoch] = [:]) {
@@ -25,8 +26,8 @@ package struct Epochs: Sendable {
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
-    /// The ended epochs (past processes of nodes) whose last record is older than `oldest`, in no particular order. An
-    /// epoch has ended if its node has started a newer epoch.
+    /// Returns the epochs that have ended and have no record at or after `oldest`, in no particular order. An epoch has
+    /// ended if its node has restarted and so begun a newer epoch.
     package func ended(before oldest: WallTime) -> [Origin] {
         lastTimes.filter { origin, time in
             time.wall.milliseconds < oldest.milliseconds && newest[origin.node].map { origin.epoch < $0 } ?? false

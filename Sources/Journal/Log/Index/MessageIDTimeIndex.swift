@@ -1,12 +1,12 @@
 import Model
 
-/// For messages that have a message id, maps a time to a place in the log (a local sequence number). After a restart,
-/// the log uses this index to skip to the messages that are still within the duplicate window.
+/// Maps a time to a local sequence number in the log. Only messages with a message id are indexed. After a restart, the
+/// log uses this index to skip to the messages that are still within the duplicate window.
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000
-    /// The maximum number of entries in `marks`. The duplicate window needs fewer entries. The limit only bounds the
-    /// memory if messages have wrong times.
+    /// The maximum number of entries in `marks`. This is more than enough to cover the duplicate window. The limit
+    /// exists only to bound memory use when messages have wrong timestamps.
     private static let limit = 1_024
 
     /// For each time interval, the local sequence number of its first message.

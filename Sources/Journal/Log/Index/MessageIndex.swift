@@ -9,12 +9,12 @@ struct MessageIndex: Sendable {
     private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Rarely used fields. To save memory, all topics that have never changed these fields share one instance, which
-    /// belongs to ``Log/emptyIndex``.
+    /// Rarely used fields. To save memory, a topic shares the instance in ``Log/emptyIndex`` until it first changes one
+    /// of these fields.
     private struct Extras {
         let deduplication: Deduplication
-        /// Maps a partition to its index in `partitions`. The first `searchedCount` partitions are not in this
-        /// dictionary.
+        /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
+        /// by linear search.
         var numbers: [Partition: Int] = [:]
         var duplicates = DuplicateIndex()
         var rows = RowIndex()
@@ -51,8 +51,8 @@ struct MessageIndex: Sendable {
     /// Appends a message to the ring buffer and drops the oldest messages while the buffer is over its limit. Returns
     /// whether the message is new, and by how many bytes the ring grew.
     ///
-    /// - Parameter dropped: receives dropped messages that are on disk. A memory topic has such messages if two nodes
-    ///   created the topic at the same time, one as a disk topic and the other as a memory topic.
+    /// - Parameter dropped: receives the entry of each dropped message that was stored on disk. Even a memory topic can
+    ///   have messages on disk, if another node created the same topic as a disk topic at the same time.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -111,7 +111,7 @@ struct MessageIndex: Sendable {
         return cost
     }
 
-    /// Adds an appended message. Returns false if it is already in the index.
+    /// Adds a message to the index after it was appended to the log. Returns false if it is already in the index.
     mutating func append(
         _ message: Message, of record: Record, sequence: UInt64, segment: UInt32, position: Int, size: Int,
         holeAfter: UInt64?
@@ -124,7 +124,8 @@ struct MessageIndex: Sendable {
         return true
     }
 
-    /// Adds repaired messages of one partition, sorted by offset. Returns the sizes of the messages that were added.
+    /// Adds repaired messages to the index. They must belong to one partition and be sorted by offset. Returns the
+    /// sizes of the messages that were added.
     mutating func restore(_ found: [(entry: Entry, message: Message, record: Record)]) -> [Int] {
         guard let first = found.first else { return [] }
         let number = number(of: first.record.partition(of: first.message))
@@ -254,7 +255,8 @@ struct MessageIndex: Sendable {
         return true
     }
 
-    /// Puts a repaired message back into the duplicate index. If its other copies are gone, clears its duplicate flags.
+    /// Puts a repaired message back into the duplicate index. Clears the message's duplicate flags if the index no
+    /// longer tracks any duplicates of it.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
@@ -286,8 +288,7 @@ struct MessageIndex: Sendable {
         }
     }
 
-    /// The number of the partition that holds the topic's earliest retained message, in the order of arrival on this
-    /// node.
+    /// Finds the retained message that arrived first on this node, and returns the number of its partition.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -342,7 +343,7 @@ struct MessageIndex: Sendable {
         return expired
     }
 
-    /// Removes the entries in a segment for which `isDead` returns true.
+    /// Removes each entry of the given segment if `isDead` returns true for that entry.
     mutating func remove(inSegment segment: UInt32, where isDead: (Entry) -> Bool) {
         for number in partitions.indices {
             let dead = partitions[number].indices(inSegment: segment).filter { isDead(partitions[number][$0]) }
@@ -378,8 +379,8 @@ struct MessageIndex: Sendable {
 
     /// Returns the missing offsets in a range as gaps, each with a reason.
     ///
-    /// In a table, only the offsets that were lost to damage are gaps. The other missing offsets belong to old versions
-    /// of rows, which readers do not need.
+    /// If the topic is a table, a missing offset counts as a gap only if its message was lost to damage. The other
+    /// missing offsets belong to old versions of rows, which readers do not need.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }

@@ -2,7 +2,7 @@ import Model
 
 /// A value that consists of up to ten numbers, so that a ``PackedList`` can compress it.
 package protocol Packable: Sendable {
-    /// The numbers. Unused columns are 0, and need no memory.
+    /// The value as a row of numbers. Set unused columns to 0; they take no space once compressed.
     typealias Columns = InlineArray<10, UInt64>
 
     init(columns: Columns)
@@ -41,12 +41,12 @@ package struct PackedBlock: Sendable {
         for (index, row) in rows.enumerated() { write(row.columns, at: index) }
     }
 
-    /// A range that contains all numbers of a column.
+    /// A lower and an upper bound for the values in a column.
     package func bounds(ofColumn column: Int) -> ClosedRange<UInt64> {
         lowest[column]...lowest[column] + min(mask(column), .max - lowest[column])
     }
 
-    /// The approximate memory of the block in bytes.
+    /// The approximate memory used by the block, in bytes.
     var byteCount: Int { MemoryLayout<Self>.stride + 48 + 8 * words.count }
 
     subscript(row: Int) -> Packable.Columns {

@@ -10,11 +10,11 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the numbers of the elements that it holds. An element's number is not its
-    /// index: when the first element of the list is removed, all indices shift, but the numbers stay the same.
+    /// The compressed blocks, each with its range of element numbers. An element number differs from an index: removing
+    /// the first element of the list shifts all indices, but changes no element number.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
-    /// The range of element numbers that the compressed blocks hold. The first block may also contain elements that
-    /// have been removed from the list.
+    /// The element numbers of the list's compressed elements. Elements removed from the front of the list are outside
+    /// this range, although the first block may still store them.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
     private var tail = SmallArray<Element>()
@@ -28,7 +28,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     package var startIndex: Int { 0 }
     package var endIndex: Int { packed.count + tail.count }
 
-    /// The approximate memory of the elements in bytes.
+    /// The approximate memory used by the elements, in bytes.
     package var byteCount: Int {
         blocks.reduce(tail.capacity * MemoryLayout<Element>.stride) { $0 + $1.rows.byteCount }
     }
@@ -101,8 +101,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     /// Compresses the tail. Fills up the last block before starting a new one.
     ///
-    /// - Parameter keepingRest: if true, the elements that remain after a block is filled stay uncompressed in the
-    ///   tail.
+    /// - Parameter keepingRest: if true, compresses at most one block and leaves the remaining elements in the tail.
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
         var rest = ArraySlice(tail)

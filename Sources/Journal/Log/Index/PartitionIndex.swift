@@ -1,15 +1,15 @@
 import Model
 
-/// The retained messages of one partition: the messages that one process of a node wrote to one topic. They are in
-/// ascending order of offset, local sequence number and time.
+/// The retained messages of one partition. A partition holds the messages that one node process wrote to one topic.
+/// Their offsets, local sequence numbers and times all ascend.
 struct PartitionIndex: Sendable {
     let partition: Partition
     /// The last known offset, even if its message is no longer retained.
     private(set) var head: UInt64
     private(set) var lastTime: HybridTime
     private(set) var lastSequence: UInt64
-    /// The messages up to this offset are not available. Either retention dropped them, or they are older than the
-    /// first message that this node received.
+    /// This node has no messages at or below this offset. Either retention dropped them, or they come before the first
+    /// message that this node received.
     private(set) var droppedThrough: UInt64
     /// The local sequence number of the last message that retention dropped.
     private(set) var droppedSequence: UInt64 = 0
@@ -41,8 +41,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on that order. A new entry can have an earlier time than
-        // the previous entry, because a duplicate can inherit the time of the original message from another node.
+        // Keep the times ascending, because searches depend on that order. A new entry can be older than the previous
+        // one: if a message duplicates one from another node, it can inherit that message's timestamp.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -114,7 +114,7 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // If entries are removed from the start of the list, treat them as if retention had dropped them.
+        // Entries removed from the start of the list count as dropped by retention.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
@@ -127,7 +127,7 @@ struct PartitionIndex: Sendable {
             .filter { storage[$0].segment == segment }
     }
 
-    /// The indices of the entries that have expired but are not marked yet, ascending.
+    /// The indices of the expired entries that do not have the `expired` flag yet, in ascending order.
     func indices(expiredAt now: WallTime) -> [Int] {
         let time = Entry.column(ofExpiry: now.milliseconds)
         return storage.indices { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }

@@ -3,7 +3,7 @@ import Model
 
 /// Records ordered by local sequence number. The oldest can be removed from the front.
 struct RecordBuffer: Sendable {
-    /// The approximate memory of one record in bytes, without its payload.
+    /// The approximate memory used by one record, in bytes, not counting its payload.
     static let overhead = 256
 
     // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.

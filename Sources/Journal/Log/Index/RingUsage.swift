@@ -15,10 +15,10 @@ package struct RingUsage: Sendable {
 
     package init() {}
 
-    /// Adds a message to the end.
+    /// Records the arrival of a new message.
     ///
-    /// - Parameter change: by how many bytes the topic's ring buffer grew. It is negative if the ring buffer dropped
-    ///   larger messages to make room.
+    /// - Parameter change: the net change in the size of the topic's ring buffer, in bytes. It is negative if the ring
+    ///   buffer dropped more bytes than the new message added.
     package mutating func append(_ key: TopicGeneration, sequence: UInt64, change: Int) {
         bytes += change
         arrivals.append(Arrival(key: key, sequence: sequence))
@@ -30,8 +30,8 @@ package struct RingUsage: Sendable {
     /// If the ring buffers use more than `limit` bytes, removes and returns the entry of the oldest message.
     package mutating func popOldest(over limit: Int) -> Arrival? { bytes > limit ? arrivals.popFirst() : nil }
 
-    /// Whether most entries in `arrivals` refer to dropped messages. If so, ``removeDropped(isKept:)`` must be called,
-    /// so that the list stays bounded.
+    /// Whether most entries in `arrivals` refer to dropped messages. If so, the caller must call
+    /// ``removeDropped(isKept:)`` to keep `arrivals` from growing without limit.
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.

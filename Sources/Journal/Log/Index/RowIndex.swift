@@ -17,12 +17,12 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [String: Row] = [:]
-    /// The old versions that are still retained. For each, `by` is the local sequence number of the version that
-    /// replaced it.
+    /// The old versions that are still retained, keyed by local sequence number. `by` is the local sequence number of
+    /// the newer version that replaced the old one.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
 
-    /// Whether any row version that was added or loaded has a list of allowed readers. If so, parts of the table may be
-    /// hidden from some users.
+    /// Whether some rows may be hidden from some users. Becomes true when a row version with a list of allowed readers
+    /// is added or loaded.
     private(set) var isRestricted = false
 
     var isEmpty: Bool { rows.isEmpty }
@@ -33,8 +33,8 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
-    /// Adds a version of a row, and compares it with the newest known version. Returns the location of the older of the
-    /// two, or nil if the row is new.
+    /// Adds a version of a row. If the index already has a version of that row, the newer of the two wins, and the
+    /// method returns the location of the older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
         if head.readers != nil { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else { return nil }
@@ -56,8 +56,8 @@ struct RowIndex: Sendable {
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether the row version with the local sequence number `sequence` has been replaced. Only a replacement with a
-    /// local sequence number up to `through` counts.
+    /// Whether the row version at `sequence` was replaced by a version at or before `through`. Both arguments are local
+    /// sequence numbers.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

@@ -43,7 +43,7 @@ struct HistoryReader {
         with reader: inout RecordReader, damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage {
         page.cursor = start ?? Cursor()
-        // When reading backward, look up one extra message to find out whether more remain.
+        // When reading backward, look one message past the end of the page to find out whether more remain.
         while let number = start == nil ? newest() : oldest() {
             let entry = topic.partitions[number][start == nil ? next[number] - 1 : next[number]]
             if isShown(entry) {
@@ -68,7 +68,8 @@ struct HistoryReader {
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {
-            // If the partition has no more retained messages, move the cursor to the partition's last known offset.
+            // If the reader has passed the partition's last retained message, move the cursor to the partition's last
+            // known offset.
             let isAtEnd = next[number] == partition.count
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }

@@ -7,9 +7,9 @@ extension Log {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
 
-    /// Finds where a read starts, for a read that uses message numbers (see ``Bookmark``).
+    /// Finds the starting point of a read that uses message numbers (see ``Bookmark``).
     ///
-    /// - Returns: an empty page whose cursor points to the start, and the number of messages to read.
+    /// - Returns: an empty page with its cursor set to the starting point, and the number of messages to read.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
     ) -> (page: TopicPage, count: Int) {
@@ -39,10 +39,10 @@ extension Log {
     ///
     /// Two conditions must hold:
     ///
-    /// - The numbers come from the process just before the current one. A crash can lose the end of the log, and the
-    ///   lost numbers are then assigned again. The node knows where the log ended only for its latest restart.
-    /// - It is certain that the log's indexes still have all of the topic's old partitions. Removing a partition
-    ///   changes the numbers at the next restart.
+    /// - The node has restarted only once since it assigned the numbers. A crash can lose the last messages of the log,
+    ///   and their numbers are then reused. The node knows where the log ended only for its latest restart.
+    /// - None of the topic's partitions can have been removed from the log's indexes. Such a removal changes the
+    ///   numbers at the next restart.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

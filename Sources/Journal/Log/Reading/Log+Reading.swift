@@ -10,8 +10,8 @@ extension Log {
         }
     }
 
-    /// Reads a topic's retained messages. Returns nil if the read must wait: either ``isAhead(_:)`` is true, or damage
-    /// in the range may still be repaired.
+    /// Reads a topic's retained messages. Returns nil if the read must wait for records to be appended (see
+    /// ``isAhead(_:)``) or for damaged messages to be repaired.
     package mutating func read(_ read: TopicRead, at now: WallTime) throws(StorageError) -> TopicPage? {
         try ticket(for: read, at: now, defersDiskReads: false)?.perform(on: storage)
     }
@@ -28,8 +28,8 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
-        // Read the page from a local copy of the topic's index. Any damage that the read finds is stored in one step at
-        // the end.
+        // Work on a local copy of the topic's index. If the read finds damaged messages, they are marked in the copy at
+        // the end, and the copy is written back.
         var topic = topics[key] ?? emptyIndex
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
@@ -110,9 +110,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // This cursor entry says that the reader has all messages of one epoch (process of a node). So the reader
-            // can have missed only messages of a later epoch, and only if the log has removed that epoch from its
-            // indexes.
+            // `completeOffset` means that the reader has all of the node's messages up to the end of this entry's epoch
+            // (one run of the node). So report the partition only if the log has also removed a later epoch from its
+            // indexes: the reader may have missed messages there.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -125,8 +125,7 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may end before it has the requested number of messages. Ending early avoids a large number of
-    /// disk reads.
+    /// Whether the page may have fewer messages than requested when filling it would take too many disk reads.
     let mayEndEarly: Bool
 
     /// - Parameter count: the number of messages that the page must have; nil to use the limit of `read`. The page has

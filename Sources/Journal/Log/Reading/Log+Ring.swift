@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Returns the records that a memory topic's ring buffer holds for one partition, and the ranges of offsets that it
-    /// has lost. The result is empty if the partition has nothing after `read.after`.
+    /// Returns one partition's records from a memory topic's ring buffer, and the ranges of offsets that are missing
+    /// from the buffer. The result is empty if the partition has nothing after `read.after`.
     package func ring(_ read: RingRead) -> RingChunk {
         RingChunk(memoryPartition: read.memoryPartition, items: items(for: read))
     }

@@ -12,7 +12,8 @@ struct MessageNumbers {
     /// the messages of these partitions.
     private let forgotten: Cursor
 
-    /// - Parameter heads: the last offsets of all partitions that this process has known.
+    /// - Parameter heads: the last offset of each partition that this process has seen, including partitions that have
+    ///   since been removed from the indexes.
     init(topic: MessageIndex, heads: Cursor, epochs: Epochs) {
         self.topic = topic
         forgotten = Cursor(
@@ -31,7 +32,7 @@ struct MessageNumbers {
         }
     }
 
-    /// Returns the number (see ``Bookmark``) of the published message that `receipt` belongs to.
+    /// Returns the message number (see ``Bookmark``) of a published message, given its receipt.
     func number(of receipt: Receipt) -> UInt64 {
         guard let partition = topic.number(known: receipt.partition).map({ topic.partitions[$0] }) else { return 0 }
         let index = partition.firstIndex { $0.offset >= receipt.offset }
@@ -62,7 +63,7 @@ struct MessageNumbers {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
         }
         // If retention has dropped messages that the reader has not seen, return an empty cursor. The read then reports
-        // them as a gap.
+        // the dropped messages as a gap.
         guard isSeen(0) else { return Cursor() }
         var (low, high) = (UInt64(0), limit)
         while low < high {
@@ -70,16 +71,16 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops messages in the order of their timestamps, not of their arrival. So it may have dropped a
-        // message that arrived late and that the reader has not seen.
+        // Retention drops messages by timestamp, not by arrival order. So it may have dropped a late arrival before the
+        // reader saw it. Rewind the cursor so that this message does not count as seen.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }
         return seen
     }
 
-    /// Shortens a cursor. Removes the entry of each partition that the reader has read completely and that the log no
-    /// longer has.
+    /// Returns the cursor without its obsolete entries. An entry is obsolete if the reader has read the whole partition
+    /// and the log has removed that partition from its indexes.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }

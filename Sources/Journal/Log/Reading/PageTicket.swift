@@ -1,16 +1,17 @@
 import Model
 
-/// A page of messages that are selected but not read yet. Any thread can read the messages while the log stays in use.
+/// A page of messages that are selected but not read yet. The messages can be read on any thread, even while the log is
+/// in use.
 package struct PageTicket: Sendable {
     /// The page without its messages.
     let page: TopicPage
     let items: [RecordReader.Item]
 
-    /// Whether any message is only on disk.
+    /// Whether at least one message must be read from disk because it is not in memory.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }
 
-    /// Reads the messages. Returns nil if one is damaged, or if compaction has moved or deleted it. The caller must
-    /// then use ``Log/read(_:at:)``, which can tell these cases apart.
+    /// Reads the messages. Returns nil if a message is damaged, or if compaction has moved or deleted one. The caller
+    /// must then fall back to ``Log/read(_:at:)``, which can tell damage from compaction.
     package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
         var (page, window) = (page, FrameWindow())
         page.messages.reserveCapacity(items.count)

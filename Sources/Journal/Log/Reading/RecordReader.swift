@@ -17,7 +17,8 @@ struct RecordReader {
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
-    /// Whether this reader has reached its limit of disk reads: 32 reads of `windowSize`, or 4 MiB in total.
+    /// Whether this reader has reached its limit of disk reads: 32 reads of `windowSize` bytes, which is 4 MiB in
+    /// total.
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,

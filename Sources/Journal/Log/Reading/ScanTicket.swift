@@ -1,6 +1,6 @@
 import Model
 
-/// The part of a segment that a scan needs next. Any thread can read it while the log stays in use.
+/// The part of a segment that a scan needs next. It can be read on any thread, even while the log is in use.
 package struct ScanTicket: Sendable {
     let segment: Segment
     let position: Int

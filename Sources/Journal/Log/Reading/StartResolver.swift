@@ -31,14 +31,16 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// In a table, a reader's cursor must not be ahead of this offset. Suppose that a reader got version 5 of a row
-    /// from another node. This node has only version 4 and sends that to the reader, so the reader needs version 5
-    /// again. Moving the cursor back to this offset ensures that the reader gets version 5 as soon as this node has it.
+    /// If the topic is a table, a reader's cursor is moved back to this offset when it is ahead. Suppose that a reader
+    /// gets version 5 of a row from another node and then connects to this node, which has only version 4. This node
+    /// may send version 4, overwriting the reader's newer value. Because the cursor was moved back, the reader gets
+    /// version 5 again as soon as this node has it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
-    /// Finds the topic's newest `limit` messages. Returns the index at which they start in each partition.
+    /// Finds the topic's newest `limit` messages. Returns, for each partition, the index of the first of these
+    /// messages.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         var left = max(0, limit)
@@ -68,9 +70,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A single cursor entry can mean "the reader has everything from this epoch (process of a node) and all
-            // earlier ones". With such an entry, the reader would skip rows that reach this node later. So replace the
-            // entry with one entry per epoch, which holds the last known offset.
+            // A single cursor entry can mean "the reader has everything from this epoch (one run of a node) and all
+            // earlier ones". Such an entry would make the reader skip rows that reach this node late. So replace it
+            // with one entry per epoch, each set to the last offset that this node knows.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

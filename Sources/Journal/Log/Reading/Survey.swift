@@ -7,8 +7,8 @@ package struct SurveyRead: Sendable {
     package let generation: UInt32
     /// The survey returns only messages after this cursor.
     package let cursor: Cursor
-    /// The survey returns only messages up to this local sequence number. The reply waits until all of them are
-    /// appended.
+    /// The survey returns only messages up to this local sequence number. The log replies only after it has appended
+    /// all of them.
     package let through: UInt64
     /// The survey returns only messages with a time between `from` and `until`.
     package let from: WallTime?
@@ -67,7 +67,8 @@ package struct MessageLocation: Sendable {
 }
 
 extension Log {
-    /// Returns the locations of a topic's messages. Returns nil if the answer must wait until more is appended.
+    /// Returns the locations of a topic's messages. Returns nil if the log has not yet appended all records up to
+    /// `read.through`.
     package mutating func survey(_ read: SurveyRead, at now: WallTime) -> SurveyPage? {
         guard appendedThrough >= read.through else { return nil }
         let key = TopicGeneration(name: read.topic, generation: read.generation)
@@ -92,8 +93,8 @@ extension Log {
             walks[index].next += 1
             if walks[index].next == walks[index].end { walks.remove(at: index) }
             page.cursor.advance(topic.partitions[number].partition, to: entry.offset)
-            // Readers see a table as it was when they started to read. A version of a row is still shown if it was
-            // replaced after that time.
+            // A reader sees a table as it was when the read started. So if a row has changed since then, the reader
+            // still gets the old version.
             let isHidden =
                 entry.flags.isSuperset(of: .superseded)
                 ? topic.rows.isSuperseded(entry.sequence, by: read.through) : entry.flags.contains(.hiddenFromHistory)

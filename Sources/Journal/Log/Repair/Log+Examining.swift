@@ -32,7 +32,7 @@ extension Log {
 
     package var repairCounters: RepairCounters { repairs.counters }
 
-    /// The number of ranges of journal positions that may still be repaired.
+    /// How many ranges of missing records may still be repaired.
     package var pendingRepairs: Int {
         repairs.damaged.values.reduce(0) { $0 + $1.missingRuns.count { $0.state != .settled } }
     }
@@ -80,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Call this for the first readable record after damage. Its local sequence number `sequence` becomes the upper
-    /// bound (`before`) of each damaged part that has no upper bound yet.
+    /// Sets `before` to `sequence` in each damaged part that has no upper bound yet. `sequence` is the local sequence
+    /// number of the first readable record after the damage.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -113,7 +113,8 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Marks the messages in these parts as damaged, and all other messages of the segment as undamaged.
+    /// Marks a segment's messages as damaged if they lie in one of `parts`, and clears the mark on all its other
+    /// messages.
     private mutating func markEntries(of number: UInt32, _ parts: [Repairs.Part]) {
         for key in Array(topics.keys) {
             let (damaged, whole) = topics[key]!.markDamaged(inSegment: number, parts.map(\.range))
@@ -161,8 +162,8 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// For each journal (the records of one process for one group of topics): the last position that was read, and how
-    /// many damaged byte ranges had been found by then.
+    /// For each journal, the last position read and the number of damaged byte ranges found up to that point. A journal
+    /// is the sequence of records that one node process wrote for one group of topics.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRange] = []
 

@@ -26,16 +26,17 @@ extension Log {
 
     private mutating func addFound(_ record: Record, for number: UInt32) {
         let cost = RecordBuffer.cost(of: record)
-        // Limit how much data a peer can make this node buffer. The limit depends on the size of the damaged parts,
-        // because the lost records were stored in those parts.
+        // Limit how much data a peer can make this node buffer. The recovered records used to fit in the damaged parts,
+        // so the limit grows with the size of those parts.
         let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
         guard repairs.damaged[number]!.foundBytes + cost <= room else { return }
         repairs.damaged[number]!.found.append(record)
         repairs.damaged[number]!.foundBytes += cost
     }
 
-    /// Returns the damaged segment in which a recovered record belongs. If the index does not know the segment, returns
-    /// the first damaged segment after `last` that may have contained the record.
+    /// Returns the damaged segment that a recovered record belongs to, according to the index. If the index has no
+    /// damaged entry for the record, tries the damaged segments after `last` in order, and returns the first that may
+    /// have contained it.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -65,10 +66,10 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Repairs one segment for which all requests are answered. Returns nil if there is no such segment, or if a
-    /// compaction is running.
+    /// Repairs one damaged segment. A segment is ready for repair once peers have answered all requests for its
+    /// records. Returns nil if no segment is ready, or if a compaction is running.
     ///
-    /// The active segment is closed before it is repaired.
+    /// If the damaged segment is the active one, it is closed first.
     package mutating func writeRepairs() throws(StorageError) -> RepairSummary? {
         if let failure { throw failure }
         guard !compaction.isRunning else { return nil }
@@ -153,7 +154,8 @@ extension Log {
     }
 
     /// Assigns local sequence numbers to recovered records. A record gets its original number if the index still has
-    /// that number. Otherwise it gets an unused number from a damaged part that may have contained the record.
+    /// that number. Otherwise it gets an unused number from a damaged part where it may have been stored. Each damaged
+    /// part covers the numbers between the readable records on either side of it.
     ///
     /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
     private func arrange(
@@ -184,9 +186,9 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Each recovered record needs an unused sequence number from a damaged part, and this part may have too
-            // few. Some records also fit into a later part, so they can wait. Sort the records by the last part that
-            // they fit into, so that the most urgent ones get a number first.
+            // This damaged part may have fewer unused sequence numbers than there are records that could go into it. A
+            // record can wait if a later part could also take it. So sort the records by their last possible part, and
+            // give numbers to the most urgent ones first.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -210,8 +212,8 @@ extension Log {
         )
     }
 
-    /// Returns the last damaged byte range that may have contained the record. Searches only the segments after the
-    /// segment of `limit`, and returns `limit` if they have no such range.
+    /// Returns the last place where the record may have been stored. Searches the damaged byte ranges in the segments
+    /// after `limit.segment`, and returns `limit` if none of them could have held the record.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -296,7 +298,8 @@ extension Log {
     }
 }
 
-/// Identifies the last damaged byte range of the log that may have contained a given record.
+/// The last place in the log where a recovered record may have been stored: a segment, and the index of a damaged byte
+/// range in that segment.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

@@ -26,7 +26,8 @@ struct Repairs: Sendable {
     /// process for one group of topics).
     struct MissingRange: Sendable {
         let run: AbsentRange
-        /// The indices of the first and the last damaged byte range that may have contained these records.
+        /// The damaged byte ranges that may have contained these records, as indices into the segment's
+        /// ``Damage/parts``.
         let parts: ClosedRange<Int>
         var state = State.wanted
     }
@@ -44,8 +45,7 @@ struct Repairs: Sendable {
     var damaged: [UInt32: Damage] = [:]
     /// The segments that must be examined because a read found damage in them.
     var suspects: Set<UInt32> = []
-    /// Whether the code that uses this log requests damaged records from peers. If not, damaged records are treated as
-    /// lost.
+    /// Whether the log's owner asks peers for copies of damaged records. If false, damaged records are treated as lost.
     var isEnabled = false
     /// A counter that increases whenever waiting reads should be tried again.
     var version: UInt64 = 0
@@ -86,7 +86,8 @@ package struct RepairCounters: Sendable, Equatable {
     package var recordsRepaired: UInt64 = 0
     /// The number of repaired segments.
     package var segmentsRepaired: UInt64 = 0
-    /// How many bytes the scrub has checked, and how many times it has checked the whole log.
+    /// The number of bytes that the scrub (the background check for damage) has checked. `passes` counts how many times
+    /// it has checked the whole log.
     package var bytesScrubbed: UInt64 = 0
     package var passes: UInt64 = 0
 

@@ -2,7 +2,7 @@ import Model
 
 /// The progress of the scrub, which checks the closed segments from the oldest to the newest.
 struct Scrubbing: Sendable {
-    /// The segment being checked; nil before each pass over the closed segments starts.
+    /// The segment being checked; nil between two passes over the closed segments.
     var segment: UInt32?
     /// The file position at which the next step starts.
     var position = 0
@@ -18,12 +18,12 @@ package struct ScrubStep: Sendable, Equatable {
 }
 
 extension Log {
-    /// Roughly how many bytes one step checks. A longer batch is checked as a whole.
+    /// Roughly how many bytes one step checks. If a batch is larger than this, the step still checks the whole batch.
     package static let scrubStep = 512 << 10
 
     /// Verifies the checksums of the next part of the closed segments. Reads from the disk, not from the page cache.
     ///
-    /// ``examineSuspects()`` examines the segments in which damage was found.
+    /// If a segment is damaged, this method only marks it. Call ``examineSuspects()`` to examine the marked segments.
     package mutating func scrub() throws(StorageError) -> ScrubStep {
         guard let ticket = beginScrub() else { return ScrubStep(isEndOfPass: true) }
         return completeScrub(try ticket.perform(on: storage))
@@ -38,8 +38,8 @@ extension Log {
         }
     }
 
-    /// Records the damage that one step of the scrub (the background check of the segments) has found, and moves on to
-    /// the next step.
+    /// Completes one step of the scrub (the background check of the segments). Records any damage in `outcome`, and
+    /// advances to the next step.
     package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
         guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
             scrubbing.position = 0
@@ -66,7 +66,7 @@ extension Log {
     }
 }
 
-/// The part of a segment that the scrub checks next. Any thread can read it while the log stays in use.
+/// The part of a segment that the scrub checks next. It can be read on any thread, even while the log is in use.
 package struct ScrubTicket: Sendable {
     let segment: Segment
     let position: Int

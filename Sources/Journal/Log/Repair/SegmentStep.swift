@@ -1,10 +1,11 @@
 import Model
 
-/// A part of a segment that is fetched in a single read, with its batches and frames.
+/// The result of one disk read from a segment: the bytes, and the batches and frames found in them.
 struct SegmentStep {
-    /// The bytes that were read. Record ranges in ``found`` refer to them.
+    /// The bytes that were read. The record ranges in ``found`` are ranges of this array.
     let bytes: [UInt8]
-    /// The elements in file order. A batch that continues after these bytes is not reported as damage.
+    /// The batch headers, frames and damaged ranges, in file order. A batch that is merely cut off by the end of this
+    /// read does not count as damage.
     private(set) var found: [SegmentWalk.Found] = []
     /// Where the next step must start and how many bytes it must read. After the last step, `next` equals the segment's
     /// size.
