@@ -14,19 +14,19 @@ package struct ControlPlane {
     private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to disconnect from members whose removal has been synced; nil if there are none. The initial value is zero
-    /// (due at once), because the log may already contain removals when this process starts.
+    /// When to disconnect from removed members; nil if no disconnect is pending. It is set once a removal is synced.
+    /// The initial value means "at once", because the log may already contain removals when this process starts.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
-    /// Whether this node is leaving at an operator's request. If so, the node does not stop at once when it learns that
-    /// it was removed, but keeps running for a while.
+    /// Whether this node is leaving at an operator's request. A node normally stops as soon as it learns that it was
+    /// removed, but a leaving node keeps running for a while.
     private var isLeaving = false
     /// Whether this node is leaving the cluster, and another member has confirmed that this node was removed.
     package private(set) var isReleased = false
 
-    /// How long the connection to a removed member stays open after the removal is synced. During this time, the member
-    /// can still receive the acknowledgement of its removal.
+    /// How long the connection to a removed member stays open after the removal is synced. This gives the member time
+    /// to learn that its removal was acknowledged.
     private static let removalGracePeriod: Duration = .milliseconds(250)
 
     package init(membership: Membership, replication: Replication) {
@@ -47,7 +47,7 @@ package struct ControlPlane {
         case sequenced([Sequenced])
         case synced(through: UInt64)
         case chunk(JournalChunk, for: ReadPurpose)
-        /// Messages that were read from a memory topic's ring buffer, because a peer has requested them.
+        /// Messages that a peer has requested, read from a memory topic's ring buffer.
         case ring(RingChunk, for: NodeID, boot: Boot)
         /// The log could not be read. The read is retried later.
         case unreadable(ReadPurpose)
@@ -67,8 +67,8 @@ package struct ControlPlane {
         case accepting(Bool)
         /// The node is shutting down normally. It remains a member.
         case stopping
-        /// The node is about to leave the cluster for good. When it later learns that it was removed, it does not stop
-        /// at once, but keeps running for a while.
+        /// The node is about to leave the cluster permanently. When it later learns that it was removed, it keeps
+        /// running for a while instead of stopping at once.
         case leaving
         /// The node leaves the cluster and announces its departure.
         case left
@@ -96,9 +96,9 @@ package struct ControlPlane {
         case memberChanged(Member, from: MemberState?)
         /// This node was told to join these addresses, but none of them has ever answered.
         case isolated([HostPort])
-        /// Another process uses this node's id. This process must exit.
+        /// Another process uses this node's id, so the current process must exit.
         case conflict(NodeID)
-        /// An operator removed this node from the cluster. It must stop and start again as a new node.
+        /// An operator removed this node from the cluster. The node must stop, and then start again as a new node.
         case removed
         case replication(ReplicationEffect)
         /// Report presence changes to all event loops, which pass them on to clients.
@@ -214,8 +214,8 @@ package struct ControlPlane {
             }
         }
         membershipEffects.removeAll(keepingCapacity: true)
-        // Tell the event loops which peers are unreachable. Do this before the loops get back the messages that could
-        // not be delivered to those peers.
+        // Update the event loops' list of peers first. A loop must know that a peer is unreachable before its
+        // undelivered messages to that peer are returned.
         reportLivingPeers(into: &effects)
         for effect in turn.effects {
             guard case .presence(let shifts) = effect else {
@@ -232,8 +232,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The subscriber counts that peers have announced, converted to presence events. An event loop that starts late
-    /// has missed the announcements, and gets these events instead.
+    /// The subscriber counts that peers have announced, converted to presence events. These events are for an event
+    /// loop that starts late and has missed the announcements.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }
@@ -243,7 +243,8 @@ package struct ControlPlane {
         return membership.member(node)?.name ?? node.description
     }
 
-    /// The clients in a topic on all living nodes. If there are more than `limit`, returns only the count.
+    /// The clients that are present in a topic, across all living nodes. If there are more than `limit`, returns only
+    /// their count.
     package func presence(of topic: TopicName, limit: Int) -> PresenceList {
         let count = replication.memberCount(of: topic)
         let members = (count <= limit ? replication.members(of: topic) : []).map {

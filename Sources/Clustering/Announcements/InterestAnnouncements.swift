@@ -4,8 +4,7 @@ import Model
 /// interest each peer has confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
-    /// The changes to the subscribed filters that still wait for a confirmation from some reachable member, ordered by
-    /// version.
+    /// The filter changes that at least one reachable member has not confirmed yet, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
     /// For each peer, the newest version of this node's subscribed filters that the peer has confirmed. The entry is
     /// kept when the peer restarts.
@@ -56,8 +55,8 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has confirmed this node's subscription to the topic. After the confirmation, the peer forwards
-    /// every message of the topic. So from then on, a message that does not arrive counts as a gap.
+    /// Whether a peer has confirmed this node's subscription to the topic. From the confirmation on, the peer forwards
+    /// every message of the topic, so any missing message counts as a gap.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }

@@ -37,8 +37,7 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Finds the filters that match the topic, and returns the version of the set in which the oldest of them was
-    /// added. Returns nil if no filter matches.
+    /// The version of the set that added the oldest filter matching `topic`; nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

@@ -17,11 +17,11 @@ package struct MemoryGaps {
     /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
 
-    /// Notes that a partition has messages up to an offset, and buffers the record that revealed the gap. If there are
-    /// too many gaps, the missing messages are reported as lost.
+    /// Records a gap: a partition has messages up to `offset`, but this node lacks some of them. If `record` revealed
+    /// the gap, it is buffered. If there are too many gaps already, the missing messages are reported as lost instead.
     ///
-    /// - Parameter run: the current process of the publishing node. The call does nothing if the partition was written
-    ///   by a different process.
+    /// - Parameter run: the current process of the publishing node. If a different process wrote the partition, the
+    ///   call does nothing.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -57,8 +57,8 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Ends a fetch after the other node has sent all the requested messages that it still has. Passes buffered
-    /// out-of-order records to the ledger if they are now in sequence.
+    /// Ends a fetch. Called when the other node has finished sending whichever requested messages it still has.
+    /// Buffered out-of-order records that are now in sequence are passed to the ledger.
     ///
     /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
@@ -104,8 +104,8 @@ package struct MemoryGaps {
         return nil
     }
 
-    /// Allows this node to request missing messages again, after the other node has restarted or the connection to it
-    /// has changed. In both cases, the answer to the previous request is lost.
+    /// Call this when the other node has restarted or the connection to it has changed. The answer to the pending fetch
+    /// is then lost, so this method allows a new fetch.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
     /// Checks the gaps in the messages from one node:

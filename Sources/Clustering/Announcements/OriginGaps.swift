@@ -1,7 +1,7 @@
 import Model
 
-/// The messages of memory topics that this node has missed from one peer. It fetches them from the peer's ring buffers,
-/// one partition at a time.
+/// The gaps in the memory topic messages that one peer has published. This node fetches the missing messages from the
+/// peer's ring buffers, one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
     private(set) var queue: ArraySlice<MemoryPartition> = []
@@ -24,7 +24,8 @@ struct OriginGaps {
 
     var isEmpty: Bool { gaps.isEmpty }
 
-    /// Notes that a partition has messages up to an offset. Returns false if there are `limit` gaps already.
+    /// Creates or extends a partition's gap, so that it reaches `highWatermark`. Returns false if a new gap is needed
+    /// but there are already `limit` gaps.
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if gaps[memoryPartition] != nil {
             gaps[memoryPartition]!.highWatermark = max(gaps[memoryPartition]!.highWatermark, highWatermark)

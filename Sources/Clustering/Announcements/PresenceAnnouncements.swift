@@ -8,8 +8,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// The event loops that are waiting for a confirmation, ordered by version. A loop gets its confirmation when all
-    /// reachable members have received that version of this node's presence.
+    /// The event loops that are waiting for a confirmation, ordered by `version`. Each loop waits until all reachable
+    /// members have received its `version` of this node's presence set.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -29,8 +29,8 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// The items that bring a peer up to date. Normally, these are the changes since version `told`. If some of those
-    /// changes are no longer kept, the items contain the whole presence set instead.
+    /// The items that bring a peer up to date from version `told`. Normally, the items contain the changes since that
+    /// version. If some of those changes have been discarded, the items contain the whole presence set instead.
     ///
     /// - Parameter wireVersion: the version of the wire format that the peer supports.
     package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
@@ -70,14 +70,15 @@ package struct PresenceAnnouncements {
     /// The version of a peer's announcements that this node has; 0 for none.
     package func version(of peer: NodeID) -> UInt64 { peers[peer]?.version ?? 0 }
 
-    /// Applies a peer's changes since version `base`. Ignores them if this node's copy is not at that version.
+    /// Applies the changes that a peer has made since version `base`. Ignores them if this node's copy of the peer's
+    /// presence set is at another version.
     package mutating func merge(_ changes: [PresenceChange], base: UInt64, from peer: NodeID) -> [PresenceShift] {
         guard let following = peers[peer]?.apply(changes, base: base) else { return [] }
         return apply(following, of: peer)
     }
 
-    /// Receives one part of a peer's whole presence set. After the last part, the new set replaces this node's old
-    /// copy.
+    /// Handles one part of a peer's presence set, when the peer sends the whole set in several parts. After the last
+    /// part, the new set replaces this node's old copy.
     package mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool,
         from peer: NodeID
@@ -110,8 +111,8 @@ package struct PresenceAnnouncements {
     ) -> PresenceShift {
         var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
         guard key.scope.kind == .member else { return shift }
-        // Count the new entry before removing the old entry. Otherwise, a user who only changes state would appear to
-        // leave.
+        // Count the new entry before removing the old entry. Otherwise, a mere change of state would look as if the
+        // user had left.
         if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
         if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
@@ -164,8 +165,8 @@ package struct PresenceShift: Sendable {
 extension PresenceChange {
     /// Adapts the change for a peer that uses this version of the wire format.
     ///
-    /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The
-    /// placeholder is needed because both nodes count the changes, and the two counts must stay equal.
+    /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The change
+    /// cannot simply be left out, because both nodes count the changes to calculate the set's version.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

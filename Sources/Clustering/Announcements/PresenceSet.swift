@@ -47,8 +47,8 @@ struct PresenceSet: Equatable {
     }
 }
 
-/// The presence set of this node's clients. Each change increments its version. The newest changes are kept for peers
-/// that are almost up to date.
+/// The presence set of this node's clients. Each change increments the set's version. The newest changes are kept, so
+/// that a peer that is only slightly behind does not need the whole set.
 struct LocalPresence {
     /// How many changes are kept. A peer that is further behind gets the whole set.
     static let keptChanges = 16_384
@@ -73,7 +73,7 @@ struct LocalPresence {
     }
 }
 
-/// The presence set of a peer, as far as this node has received it.
+/// This node's copy of a peer's presence set.
 struct PeerPresence {
     /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
@@ -84,8 +84,8 @@ struct PeerPresence {
     /// The maximum number of presence entries that are kept for one peer. Further entries are ignored.
     static let entryLimit = 524_288
 
-    /// Accepts changes since version `base`, which the caller must then apply. Returns nil if this node's copy is not
-    /// at that version.
+    /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
+    /// this copy is not at version `base`.
     mutating func apply(_ changes: [PresenceChange], base: UInt64) -> [PresenceChange]? {
         guard version > 0, base == version else { return nil }
         version += UInt64(changes.count)

@@ -17,9 +17,8 @@ package struct SubscriberCounts {
 
     /// Stores a peer's subscriber counts, replacing the previous ones.
     ///
-    /// A long list arrives in parts. Every part after the first contains one count of 0 as a marker. A part with this
-    /// marker is added to the stored list and does not replace it. At most ``LaneItem/maximumSubscribedTopics`` counts
-    /// are kept.
+    /// A long list arrives in parts. The first part replaces the stored list, and later parts are added to it. The peer
+    /// marks each later part by including one count of 0. At most ``LaneItem/maximumSubscribedTopics`` counts are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count
@@ -30,6 +29,6 @@ package struct SubscriberCounts {
 
     package mutating func forget(_ peer: NodeID) { peers[peer] = nil }
 
-    /// The number of subscribers that a topic has on all peers.
+    /// The total number of a topic's subscribers on the peers.
     package func remote(_ topic: TopicName) -> UInt64 { peers.values.reduce(0) { $0 + ($1[topic] ?? 0) } }
 }

@@ -1,6 +1,6 @@
 import Model
 
-/// For each topic, counts the connections of each user who is present in the topic, across all nodes.
+/// For each topic and each user present in it, counts the user's connections across all nodes.
 struct UserCounts {
     private var topics: [TopicName: [String: Int]] = [:]
 

@@ -84,7 +84,7 @@ extension GossipPacket {
 }
 
 extension GossipPacket.Body {
-    /// The encoded kind of the packet.
+    /// The byte that identifies the kind of the packet on the wire.
     var kind: UInt8 {
         switch self {
         case .ping: 1
@@ -98,7 +98,7 @@ extension GossipPacket.Body {
         }
     }
 
-    /// Decodes the fields of a packet of this kind.
+    /// Decodes the body of a packet. `kind` is the byte from the header that says which fields follow.
     init(kind: UInt8, reading reader: inout ByteReader) throws(FormatError) {
         switch kind {
         case 1: self = .ping(try reader.u32())

@@ -8,7 +8,7 @@ import Model
 ///
 /// A packet is at most ``maximumBytes`` long, so even the encrypted packet fits into one datagram on any network.
 package struct GossipPacket: Equatable, Sendable {
-    /// The process that sends the packet, and its state. Receivers use it to correct what they know about the sender.
+    /// The sending process and its state. Receivers use this field to update their record of the sender.
     package let sender: Sender
     /// What the packet requests or answers.
     package let body: Body
@@ -25,11 +25,11 @@ package struct GossipPacket: Equatable, Sendable {
 
     /// The kinds of packets.
     package enum Body: Equatable, Sendable {
-        /// Requests an acknowledgement with this number.
+        /// Asks the receiver to reply with an acknowledgement that carries the same number.
         case ping(UInt32)
-        /// Answers a ping or a ping request with this number.
+        /// Answers a ping or a ping request, and repeats its number.
         case acknowledgement(UInt32)
-        /// Tells a member that the target of its ping request has not answered yet.
+        /// Replies to a ping request: the sender has no answer from the target so far.
         case nack(UInt32)
         /// Asks the receiver to ping `target` on the sender's behalf. `boot` identifies the target's process.
         case pingRequest(UInt32, target: NodeID, boot: Boot)
@@ -37,7 +37,7 @@ package struct GossipPacket: Equatable, Sendable {
         case gossip
         /// The sender's member list or a part of it. If `wantsReply`, the receiver answers with its own list.
         case sync(wantsReply: Bool)
-        /// Tells a process that it must not use its node id, because the process `owner` already uses that id.
+        /// Tells a process that it must not use its node id. `owner` is the process that already has this id.
         case refused(Run, owner: Run)
         /// Tells a process that its node was removed from the cluster.
         case removed(Run)
@@ -57,16 +57,16 @@ package struct GossipPacket: Equatable, Sendable {
 /// A member record as it is sent to others.
 package struct MemberUpdate: Equatable, Sendable {
     package var member: Member
-    /// The accusers: other members that believe that this member has failed. Used only in the state `suspect`. The list
-    /// has at most ``maximumAccusers`` entries.
+    /// The other members that suspect `member` of having failed, at most ``maximumAccusers``. Used only if the state of
+    /// `member` is `suspect`.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of accusers (members that suspect another member) in an update. Each accuser shortens the
-    /// timeout of the suspicion, but more than this number would have no further effect.
+    /// The maximum number of accusers in an update. An accuser is a member that suspects another member of having
+    /// failed. More accusers get the suspect declared dead sooner, but only up to this number.
     package static let maximumAccusers = 4
 }
 
-/// A packet's destination: a specific process of a node, and its gossip address.
+/// The destination of a packet: one specific process of a node, and the gossip address of that process.
 package struct ProcessAddress: Equatable, Sendable {
     package let node: NodeID
     package let boot: Boot

@@ -11,8 +11,8 @@ package struct Member: Hashable, Sendable {
     package let name: String
     /// The process that the record describes.
     package let run: Run
-    /// How many times the process has refuted a false report about itself, such as a suspicion that it has failed.
-    /// Starts at 0.
+    /// A version number that starts at 0. The process raises it to override earlier reports about itself: when it
+    /// refutes a false suspicion, for example, or announces a shutdown.
     package internal(set) var incarnation: UInt64
     /// The state of the process, as far as this node knows.
     package internal(set) var state: MemberState
@@ -22,10 +22,10 @@ package struct Member: Hashable, Sendable {
     package let bus: HostPort
     /// The addresses for clients. At most ``maximumFronts``.
     package let fronts: [HostPort]
-    /// The highest version of the wire format between nodes that the process supports.
+    /// The highest version of the node-to-node wire format that the process supports.
     package let wireVersion: UInt8
 
-    /// Identifies the process. Encryption keys are bound to it.
+    /// The random id of the process. Encryption keys are bound to this id.
     package var boot: Boot { run.boot }
 
     /// The maximum length of a name, in bytes of UTF-8.
@@ -40,7 +40,7 @@ package struct Member: Hashable, Sendable {
     /// The sort key that decides which of two records about the same node is newer.
     var precedence: Precedence { Precedence(run: run, incarnation: incarnation, state: state) }
 
-    /// Returns a copy with another state, and another incarnation if one is given.
+    /// Returns a copy of this record with the given state. Also replaces the incarnation, unless `incarnation` is nil.
     package func with(incarnation: UInt64? = nil, state: MemberState) -> Member {
         var copy = self
         copy.incarnation = incarnation ?? self.incarnation
@@ -87,11 +87,11 @@ struct Precedence: Hashable, Comparable, Sendable {
 /// The state of a member. If two records have the same process and incarnation, the state with the higher raw value
 /// wins.
 package enum MemberState: UInt8, CaseIterable, Sendable {
-    /// The member answers, or nobody has reported otherwise.
+    /// The member is answering, or at least nobody has reported that it has stopped.
     case alive = 0
     /// The member did not answer a probe. It is declared dead unless it refutes the suspicion in time.
     case suspect = 1
-    /// The member did not refute the suspicion in time. It is still a member.
+    /// The member was suspected of having failed and did not refute that in time. It still belongs to the cluster.
     case dead = 2
     /// The member announced that it is shutting down. It is still a member, but is not probed.
     case away = 3

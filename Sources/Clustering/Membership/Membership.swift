@@ -2,11 +2,12 @@ import Model
 
 /// Tracks which nodes are in the cluster and which of them answer, using SWIM with Lifeguard.
 ///
-/// This is a state machine without I/O. The caller passes in the time, packets and sessions, and performs the returned
-/// effects. The caller must call ``advance(to:into:)`` no later than ``nextDeadline``.
+/// This is a state machine without I/O. The caller passes in the current time and received packets, reports new
+/// sessions with peers, and performs the returned effects. The caller must call ``advance(to:into:)`` no later than
+/// ``nextDeadline``.
 ///
-/// Each component has one responsibility and keeps its state private. This type passes packets and times to the
-/// components, and turns their results into effects.
+/// The work is split among components such as ``Prober`` and ``Seeds``, each with one task and private state. This type
+/// passes packets and times to the components, and turns their results into effects.
 ///
 /// Das, Gupta, Motivala: "SWIM", DSN 2002. Dadgar, Phillips, Currey: "Lifeguard", DSN-W 2018. The formulas are those of
 /// HashiCorp's memberlist.
@@ -35,7 +36,7 @@ package struct Membership: Sendable {
     /// only tells it that it was removed.
     private var removed: Set<NodeID> = []
 
-    /// Starts without other members.
+    /// Creates a membership in which this node is the only known member.
     package init(local: LocalMember, settings: MembershipSettings, random: RandomSource, at now: MonotonicTime) {
         settings.assertSound()
         self.settings = settings
@@ -52,8 +53,8 @@ package struct Membership: Sendable {
     /// This node's own record.
     package var local: Member { view.local }
 
-    /// All known members including this node, sorted by id. To make room in a full list, members that have left the
-    /// cluster are dropped.
+    /// All known members including this node, sorted by id. Members that have left the cluster stay in the list until
+    /// it is full and a new member needs the room.
     package var members: [Member] { view.members }
 
     /// The record of a member; nil if it is unknown.
@@ -79,8 +80,8 @@ package struct Membership: Sendable {
         seeds.answered(hostPort, by: node)
         let address = ProcessAddress(node: node, boot: boot, hostPort: hostPort)
         if node == local.id {
-            // If another process has this node's id, ping it. The answer shows which of the two processes started
-            // first.
+            // The peer has this node's id. Unless the peer is this very process, ping it. The answer shows which of the
+            // two processes started first.
             if boot != local.boot { send(.ping(pingNumbers.next()), to: address, into: &effects) }
             return
         }
@@ -126,8 +127,8 @@ package struct Membership: Sendable {
         if !isolation.isEmpty { effects.append(.isolated(isolation)) }
     }
 
-    /// Detects that this process was stalled (paused). Answers may have arrived during the stall and still be unread.
-    /// To avoid false timeouts, this method postpones the timers and gives later probes more time.
+    /// Checks whether this process was stalled (paused). If so, postpones the timers and gives later probes more time.
+    /// This avoids false timeouts, because answers may have arrived during the stall and still be unread.
     private mutating func allowForStall(at now: MonotonicTime) {
         let stall = now - nextTimeout
         guard stall > settings.stallTolerance else { return }
@@ -199,8 +200,8 @@ package struct Membership: Sendable {
 
     // MARK: Receiving
 
-    /// Processes a packet. The caller has verified that `node` sent it to this process and that it was not tampered
-    /// with.
+    /// Processes a packet. The caller must already have verified that the packet comes from `node`, is addressed to
+    /// this process, and was not tampered with.
     package mutating func receive(
         _ packet: ArraySlice<UInt8>, from node: NodeID, at hostPort: HostPort, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -228,8 +229,8 @@ package struct Membership: Sendable {
 
     /// Returns whether the packet should be processed further. This method handles two special cases itself:
     ///
-    /// - Two processes use the same node id. This node either refuses the sender, or first checks whether the other
-    ///   process is still alive.
+    /// - Two processes use the same node id. One of them must give it up. To decide which, this node may first ping the
+    ///   older process.
     /// - The packet says that this process was refused or removed from the cluster.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
@@ -252,7 +253,7 @@ package struct Membership: Sendable {
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
         }
-        // A removed node may still announce that it is leaving.
+        // Refuse packets from a removed node, unless the node is announcing that it is leaving.
         if removed.contains(sender.node), packet.sender.state != .left {
             counters.processesRefused += 1
             send(.removed(run), to: sender, into: &effects)
@@ -336,8 +337,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // If this node has only heard of the process from another member, send the process a hello. This opens a
-        // session in time for the first ping.
+        // If another member reported a new or returning process, send that process a hello now, so that a session is
+        // ready for the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -386,8 +387,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Continues to resolve node id conflicts (see `challenge`). Pings each process that owns a disputed node id. If
-    /// that process has missed all its pings, the id goes to the new process that claims it.
+    /// Performs the due steps of all node id conflicts (see `challenge`). In each conflict, pings the current owner of
+    /// the id. If the owner has answered none of the pings, the id goes to the new process.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -417,8 +418,8 @@ package struct Membership: Sendable {
 
     /// Announces that this node is shutting down but remains a member.
     ///
-    /// Call it after the node has stopped accepting work. Then continue for a few gossip intervals, in case a packet is
-    /// lost.
+    /// Call it after the node has stopped accepting work. Then keep the membership running for a few gossip intervals,
+    /// so that the announcement is repeated in case a packet is lost.
     package mutating func announceAway(at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         guard local.state == .alive else { return }
         announce(.away, at: now, into: &effects)
@@ -448,8 +449,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // If an operator has asked this node to leave, the node has already announced that. It must not stop
-                // now, because it keeps running until all members know.
+                // This node itself was removed, so stop. The exception is a node that is already leaving at an
+                // operator's request. That node must keep running until all members know that it has left.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)

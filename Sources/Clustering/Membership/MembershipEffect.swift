@@ -2,19 +2,19 @@ import Model
 
 /// The actions that the caller of ``Membership`` must perform. They are performed in order.
 package enum MembershipEffect: Equatable, Sendable {
-    /// Encrypt the packet and send it to this process of the node. Packets may be lost, duplicated or reordered, but
-    /// not forged. If there is no session with this process, send a hello to the address first. In that case, the
-    /// caller may drop the packet.
+    /// Encrypt the packet and send it to the node's process that `boot` identifies. Packets may be lost, duplicated or
+    /// reordered, but not forged. If there is no session with that process yet, send a hello to the address. The caller
+    /// may then drop the packet.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
     /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
     /// Make that call even if a session with the answering process existed before.
     case greet(HostPort)
     /// A new member was discovered (`from` is nil), or a member's state or process has changed.
     case changed(Member, from: MemberState?)
-    /// This node was told to join these addresses, but none of them has ever answered.
+    /// This node was told to join the cluster through these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. When
-    /// this node starts again, its start time must be later than that of the other process.
+    /// Another process owns this node's id. This process has stopped taking part in the cluster and must exit. If this
+    /// node is restarted, its new start time must be later than the start time of that other process.
     case conflict(NodeID, with: Run)
     /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
     /// then start again as a new node.
@@ -36,8 +36,8 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var probes: UInt64 = 0
     /// Probes that were not answered in time.
     package internal(set) var probesFailed: UInt64 = 0
-    /// How often this node began to suspect a member, because its own probe failed or another member reported a
-    /// suspicion.
+    /// How many times this node began to suspect a member. A suspicion begins when a probe by this node fails, or when
+    /// another member reports a suspicion.
     package internal(set) var suspicions: UInt64 = 0
     /// How often this node declared a member dead, because a suspicion timed out.
     package internal(set) var deathsDeclared: UInt64 = 0

@@ -4,24 +4,26 @@
 /// No running node is wrongly declared dead, even with 10 % packet loss or when its process stalls for 1.5 s. With a
 /// `suspicionMultiplier` of 3, the 99th percentile is 2.1 s, but a node that stalls for 1.5 s is wrongly declared dead.
 package struct MembershipSettings: Sendable {
-    /// The interval between probes. It is stretched while this node appears to be slow itself (Lifeguard's local health
-    /// multiplier). A whole probe, including indirect pings, must end within this time.
+    /// The interval between probes. A whole probe, including indirect pings, must end within this time. The interval
+    /// grows while there are signs that this node itself is slow (Lifeguard's local health multiplier).
     package var probeInterval: Duration = .milliseconds(300)
     /// How long to wait for an answer to a direct ping before other members are asked to ping the target. Must exceed
     /// the usual round-trip time.
     package var probeTimeout: Duration = .milliseconds(100)
-    /// How many members are asked to ping a member that did not answer (SWIM §4.1: k).
+    /// If a member does not answer a ping, this node asks this many other members to ping it (SWIM §4.1: k).
     package var relays = 3
-    /// The minimum duration of a suspicion is this value × max(1, log10 N) × `probeInterval`.
+    /// Sets the minimum time before a suspected member is declared dead. With N living members, that time is
+    /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.
     package var suspicionMultiplier = 4
     /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
     /// other member confirms it.
     package var suspicionMaximumFactor = 2
     /// When this many other members confirm a suspicion, its timeout is reduced to the minimum (Lifeguard §4.2: K).
     package var suspicionConfirmations = 2
-    /// How often a node pings a member that it suspects. The ping tells the member of the suspicion.
+    /// The interval at which this node pings a member that it suspects. The ping tells the member that it is suspected.
     package var suspectPingInterval: Duration = .milliseconds(150)
-    /// Each member sends a changed record `retransmitMultiplier` × ⌈log10(N + 1)⌉ times (SWIM §4.1: λ).
+    /// Sets how many times each member gossips a changed record. With N living members, the count is
+    /// `retransmitMultiplier` × ⌈log10(N + 1)⌉ (SWIM §4.1: λ).
     package var retransmitMultiplier = 4
     /// How often queued updates are sent in dedicated gossip packets.
     package var gossipInterval: Duration = .milliseconds(100)
@@ -38,10 +40,10 @@ package struct MembershipSettings: Sendable {
     package var greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package var greetIntervalMaximum: Duration = .seconds(5)
-    /// The maximum delay between hellos to a seed address. This limit applies while this node knows no other living
-    /// member.
+    /// Replaces ``greetIntervalMaximum`` as the maximum backoff while this node knows no other living member.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
-    /// When two processes claim the same node id, how often the older process is pinged to see whether it is alive.
+    /// The interval between pings in a node id conflict. When two processes claim the same id, this node pings the
+    /// older process to see whether it is still running.
     package var challengeInterval: Duration = .milliseconds(100)
     /// When two processes claim the same node id, how many pings the older process must miss before it loses the id.
     package var challengePings = 6
@@ -49,14 +51,14 @@ package struct MembershipSettings: Sendable {
     /// ``isolationReportInterval``.
     package var isolationLimit: Duration = .seconds(5)
     package var isolationReportInterval: Duration = .seconds(60)
-    /// The maximum of the local health score. Probe intervals grow by a factor of up to `healthMaximum` + 1 (Lifeguard
-    /// §4.1: S).
+    /// The upper limit of the local health score, which rises when this node itself seems slow. At the limit, the probe
+    /// interval is `healthMaximum` + 1 times as long as normal (Lifeguard §4.1: S).
     package var healthMaximum = 8
     /// If a wakeup is late by more than this duration, the process counts as stalled. Its timers are then postponed
     /// rather than fired.
     package var stallTolerance: Duration = .milliseconds(250)
-    /// The maximum number of members, including those that have left. Further members are ignored, and a counter
-    /// records how many.
+    /// The maximum size of the member list. Members that have left the cluster count too. Members that do not fit are
+    /// ignored, and ``MembershipCounters/membersRefused`` counts them.
     package var maximumMembers = 1_024
 
     package init() {}

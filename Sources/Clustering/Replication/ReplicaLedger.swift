@@ -1,6 +1,7 @@
 import Model
 
-/// The operations that replication needs from the sequencer, which puts all records of this node into one order.
+/// The operations that replication needs from the sequencer. The sequencer gives one order to all records that this
+/// node holds.
 package protocol ReplicaLedger: AnyObject {
     /// Identifies this process as the writer of records: the node's id and its current epoch.
     var origin: Origin { get }
@@ -15,8 +16,8 @@ package protocol ReplicaLedger: AnyObject {
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
 
-    /// Advances this node's last offsets in memory topics to the high watermarks of peers. If a message below a
-    /// watermark has not arrived, it counts as lost.
+    /// Raises this node's last offset in each memory topic partition to the high watermark that a peer has reported.
+    /// Messages up to the watermark that have not arrived count as lost.
     func raise(_ highWatermarks: [HighWatermark])
 
     /// The time on this node's clock.

@@ -33,9 +33,10 @@ extension Replication {
 
     /// Processes the items of a frame in order.
     ///
-    /// - Returns: what must be synced before the frame is durable. `sequence` is the last local sequence number of the
-    ///   frame's records, or 0 if the frame has no records. Records that arrived too early were refused, and must be
-    ///   synced later too. `early` has the last such position in each of the peer's journals.
+    /// - Returns: what this node must sync before the frame counts as durable.
+    ///   - `sequence`: the last local sequence number after the frame's records were added, or 0 if it has no records.
+    ///   - `early`: the last refused position in each of the peer's journals. A record is refused if earlier records
+    ///     are missing. The frame is not durable until the refused records have arrived again and are synced.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -67,13 +68,13 @@ extension Replication {
         return (sequence, early)
     }
 
-    /// Records the progress of pulls and fetches after records have arrived. Also handles records that were refused.
+    /// Notes that pulls and fetches have made progress when records arrive. Also handles the records that were refused.
     ///
-    /// A record is refused if earlier records are missing. If the peer wrote that record itself, this node asks the
-    /// peer to restart its push.
+    /// A record is refused if earlier records are missing. If the sending peer wrote the refused record, this node asks
+    /// the peer to resend its records from the positions that this node has synced.
     ///
-    /// - Returns: for the records of the peer's current process, the last refused position in each slot (hash bucket of
-    ///   topics).
+    /// - Returns: the last refused position in each slot (hash bucket of topics). Only records that the peer's current
+    ///   process wrote are considered.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -213,8 +214,8 @@ extension Replication {
         turn.ledger.raise(fresh)
     }
 
-    /// Requests the missing messages of the next partition from the peer that published them. Only one partition is
-    /// requested at a time.
+    /// Requests missing messages of a memory topic from the peer that published them. Requests only one partition at a
+    /// time, so each call asks for the next partition that has a gap.
     mutating func fetchNext(from peer: NodeID, in turn: inout ReplicationTurn) {
         guard let index = index(of: peer), lanes[index].isReachable,
             lanes[index].acceptsItems(settings),

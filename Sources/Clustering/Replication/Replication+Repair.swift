@@ -2,9 +2,9 @@ import Model
 
 // Requests missing records from peers, in cases where the records would not arrive without a request.
 extension Replication {
-    /// A hash that summarizes which records this node has synced. It covers only processes that do not push their
-    /// records to this node, such as processes that have ended. If two nodes have different hashes, they exchange their
-    /// positions to find out which records to request.
+    /// A hash that summarizes which records this node has synced. It leaves out records whose writer is still pushing
+    /// to this node. What remains are, for example, the records of processes that have ended. If two nodes have
+    /// different hashes, they exchange their positions to find out which records to request.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
@@ -43,7 +43,7 @@ extension Replication {
         }
     }
 
-    /// Requests records from peers, because the log is damaged and may have lost them.
+    /// Requests records from peers, because this node's log is damaged and the records may be missing from it.
     package mutating func repair(_ runs: [AbsentRange], in turn: inout ReplicationTurn) {
         repairs.add(runs, at: turn.now)
         advanceRepairs(in: &turn)
@@ -57,7 +57,7 @@ extension Replication {
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(
-            // A node that is configured to join a cluster but has not met a peer yet does not know which nodes to ask.
+            // If this node is configured to join a cluster but has met no peer yet, pass nil: the holders are unknown.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
             timeout: settings.repairReportDelay, at: turn.now)
@@ -89,7 +89,7 @@ extension Replication {
     }
 
     /// All other nodes that may have records: the cluster members, and the nodes that wrote any known record. The
-    /// member list alone is not enough. It is stored in the log too, and may be part of what was lost.
+    /// member list alone is not enough, because the list is stored in the damaged log and may be incomplete.
     private func possibleHolders(_ ledger: any ReplicaLedger) -> [NodeID] {
         let registry = ledger.registry
         var holders = Set(registry.members.keys).union(ledger.vector.entries.map(\.origin.node))

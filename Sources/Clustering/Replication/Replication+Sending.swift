@@ -20,7 +20,8 @@ extension Replication {
 
     /// Performs the periodic tasks of a lane (the connection to one peer).
     ///
-    /// - Parameter digest: the hash that the peer compares with its own.
+    /// - Parameter digest: a hash of this node's synced positions. The peer compares it with its own hash to detect
+    ///   missing records.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].takePulse(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
@@ -68,7 +69,8 @@ extension Replication {
         read(for: index, in: &turn)
     }
 
-    /// Converts the queued announcements for a peer to items, if there is room for them.
+    /// Adds this node's pending announcements, such as presence changes, to the items that will be sent to a peer.
+    /// Presence changes wait if there is no room for more items.
     private mutating func addAnnouncements(to index: LaneIndex) {
         if lanes[index].acceptsItems(settings) {
             let changes = lanes[index].told.takePresence(presence, in: lanes[index].version)
@@ -126,11 +128,11 @@ extension Replication {
 
     // MARK: Peer messages
 
-    /// Sends a message from an event loop of this node to an event loop of a peer.
+    /// Sends a peer message: a message from an event loop of this node to an event loop of a peer.
     ///
     /// Peer messages arrive in order and exactly once, as long as both processes are running and consider each other
-    /// alive. A peer message that cannot be sent returns to its sender with `peerMessageReturned`. If the peer becomes
-    /// unreachable, peer messages return according to their ``ReturnPolicy``.
+    /// alive. If a message cannot be queued, it goes back to the sending loop with `peerMessageReturned`. If the peer
+    /// becomes unreachable later, the message's ``ReturnPolicy`` decides whether the message goes back.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         guard let index = index(of: envelope.node), lanes[index].isReachable,
             lanes[index].version >= envelope.needs,
@@ -152,8 +154,8 @@ extension Replication {
 
     // MARK: Reads for peers
 
-    /// Requests the next reads of the log and of ring buffers for a peer. Waits until the results of earlier reads are
-    /// sent.
+    /// Requests the next reads of the log and of ring buffers for a peer. Does nothing if the results of earlier reads
+    /// have not been sent yet.
     private mutating func read(for index: LaneIndex, in turn: inout ReplicationTurn) {
         guard !lanes[index].push.hasPrepared, lanes[index].room(settings) > 0 else { return }
         let (peer, boot, limit) = (lanes[index].peer, lanes[index].boot, settings.readBytes)

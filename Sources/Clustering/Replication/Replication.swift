@@ -49,8 +49,8 @@ package struct Replication {
 
     // MARK: Peers
 
-    /// Reports an open session with a peer's process. If there was an earlier session with that process, its lane (the
-    /// state of the connection) is reused.
+    /// Tells replication that a session with a peer's process has opened. If this node had an earlier session with the
+    /// same process, the existing lane (the replication state for that peer) is reused.
     ///
     /// - Parameter version: the version of the wire format that both nodes use.
     package mutating func opened(
@@ -101,8 +101,8 @@ package struct Replication {
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // First return the undeliverable messages to the event loops that sent them. Only then report the presence
-            // changes, which tell the loops that the receivers are gone.
+            // The order matters. An event loop must get its undeliverable messages back before a presence change tells
+            // the loop that their receivers are gone.
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
@@ -140,8 +140,8 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Applies changes of the filters that the event loops subscribe to. Each change is answered with
-    /// `interestConfirmed`.
+    /// Applies changes to the set of filters that the event loops subscribe to. For each change, the loop later
+    /// receives `interestConfirmed`.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -188,9 +188,9 @@ package struct Replication {
         }
     }
 
-    /// Whether the replication connection (lane) to some living peer has not started yet. Clients of that peer may need
-    /// this node's announcements. So no announcement counts as confirmed until the connection has started or has been
-    /// reported as down.
+    /// Whether this node is still waiting for the lane (the replication connection) to a living peer to start. That
+    /// peer's clients may need this node's announcements, so no announcement counts as confirmed during the wait. The
+    /// wait ends when the lane starts or is reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -213,9 +213,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // While the disk is stalled, this node may have unsynced records from processes that have ended. The digest
-        // does not include unsynced records. If it matched a peer's digest, the peer would wrongly conclude that it has
-        // all records. So send a digest that cannot match.
+        // The digest covers only synced records. While the disk is stalled, this node may also hold unsynced records
+        // from processes that have ended. A peer with the same digest would then wrongly conclude that it has every
+        // record that this node has. So during a stall, send an inverted digest, which does not match.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -258,8 +258,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the newest process that has ended. Only processes from which this node has synced records are
-    /// considered.
+    /// For each node, the epoch of its newest process that has ended. A process is considered only if this node has
+    /// synced some of its records.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -276,8 +276,8 @@ package struct Replication {
         return ended
     }
 
-    /// Reports living members that have exchanged no frames with this node for a long time, and members whose
-    /// connections have recovered.
+    /// Emits `laneDown` for a living member that has exchanged no frames with this node for a long time. Emits `laneUp`
+    /// when the connection recovers.
     private mutating func watchLanes(in turn: inout ReplicationTurn) {
         watch.keep(living)
         for peer in living.sorted() where !departed.contains(peer) {
@@ -301,7 +301,7 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When ``advance(in:)`` must be called next. The call is needed even if other methods were called in the meantime.
+    /// When ``advance(in:)`` must be called next. Calls to other methods do not replace that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextAcknowledgement) : .distantFuture
     }
@@ -342,7 +342,7 @@ package struct Replication {
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
     }
 
-    /// The size of the buffered out-of-order records from a peer's memory topics, in bytes.
+    /// The total size, in bytes, of a peer's memory topic records that arrived out of order and are still buffered.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.
@@ -356,7 +356,7 @@ package struct Replication {
             ended: endedRuns.runs)
     }
 
-    /// The clients in a topic on all nodes, unsorted.
+    /// The clients that are present in a topic, across all nodes. The list is unsorted.
     package func members(of topic: TopicName) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
         presence.entries(of: PresenceScope(kind: .member, topic: topic))
     }
@@ -384,7 +384,8 @@ package struct LaneStatus: Equatable, Sendable {
     /// Whether the peer's digest (a hash of its synced positions) recently matched this node's. If so, neither node
     /// needs to pull records from the other.
     package let holdsTheSame: Bool
-    /// How far the peer is behind in syncing this node's own records, in local sequence numbers.
+    /// How far the peer is behind in syncing the records that this node wrote, as a difference of local sequence
+    /// numbers.
     package let lag: UInt64
     package let unreceivedBytes: Int
 }

@@ -12,7 +12,7 @@ package enum ReplicationEffect: Sendable {
     case repair([Record])
     /// Tell the log what the other nodes have answered about a range of damaged records.
     case resolve(AbsentRange, RepairOutcome)
-    /// All of this node's records up to this local sequence number are on enough nodes to count as `replicated`.
+    /// This node's records up to this local sequence number are now on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
     /// Every reachable member has confirmed the announcement that this event loop is waiting for.
     case interestConfirmed(loop: Int, id: UInt64)
@@ -20,8 +20,8 @@ package enum ReplicationEffect: Sendable {
     case presence([PresenceShift])
     /// Deliver a received peer message to the event loop with this number.
     case peerMessage(loop: Int, [UInt8], from: NodeID)
-    /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages are queued
-    /// for it.
+    /// Return a peer message to the event loop that sent it, because the peer is unreachable or the peer's queue is
+    /// full.
     case peerMessageReturned(Envelope)
     /// Open a new connection to the peer, because the old connection has been silent for too long.
     case reconnect(NodeID)
@@ -30,8 +30,8 @@ package enum ReplicationEffect: Sendable {
     case laneDown(NodeID)
     /// A reported outage has ended.
     case laneUp(NodeID)
-    /// The peer runs a version of the wire format that is too old for the next item. The peer gets nothing more until
-    /// it is upgraded.
+    /// The next item for the peer needs a newer version of the wire format than the peer supports. This node sends the
+    /// peer no more records until the peer is upgraded.
     case outdated(NodeID, version: UInt8)
     /// An item of this size does not fit into any frame, so it was not sent to the peer.
     case oversized(NodeID, bytes: Int)
@@ -58,8 +58,8 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0
-    /// The number of records that a peer pushed while earlier records were still missing. The peer must then restart
-    /// its push. Normally 0.
+    /// The number of records that a peer pushed while this node still lacked earlier records. This node refuses such a
+    /// record and asks the peer to resend from the gap. Normally 0.
     package internal(set) var recordsEarly: UInt64 = 0
     package internal(set) var pulls: UInt64 = 0
     package internal(set) var snapshotsSent: UInt64 = 0

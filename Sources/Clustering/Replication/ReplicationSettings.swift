@@ -7,14 +7,15 @@ package struct ReplicationSettings: Sendable {
     package var replicas = 3
     /// The versions of the wire format that this node supports.
     package var versions = WireVersions.spoken
-    /// The minimum number of members to assume, even if the replicated metadata lists fewer. It is 2 if this node was
-    /// told to join other nodes.
+    /// The minimum cluster size to assume, even if the replicated metadata lists fewer members. The value is 2 if this
+    /// node is configured to join other nodes.
     package var minimumMembers = 1
     /// The maximum size of a frame between two nodes, in bytes. Default: 2 MiB, minus some room for encryption.
     package var frameLimit = 2 * 1_024 * 1_024 - 64
     /// The maximum number of bytes in flight to a peer.
     package var windowBytes = 4 * 1_024 * 1_024
-    /// How many bytes of its own newest records a node keeps in memory, for peers that are almost up to date.
+    /// A node keeps the newest records that it wrote in memory, for peers that are almost up to date. This is the size
+    /// limit of that buffer, in bytes.
     package var tailBytes = 8 * 1_024 * 1_024
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
@@ -30,10 +31,10 @@ package struct ReplicationSettings: Sendable {
     package var acknowledgementDelay: Duration = .milliseconds(20)
     /// If a peer is silent for this long, this node requests that peer's records from other nodes.
     package var stallInterval: Duration = .seconds(1)
-    /// How long the connection to a peer may be silent in one direction before event loops stop sending work to the
-    /// peer.
+    /// How long a peer may send nothing, or leave frames unacknowledged, before event loops stop sending work to it.
     package var silenceLimit: Duration = .seconds(2)
-    /// If a peer grants no flow control credit for this long, other nodes take over its schedules.
+    /// If a peer grants no flow control credit for this long, its disk is assumed to refuse records. Other nodes then
+    /// run the schedules that the peer was running.
     package var noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a connection may be silent before the connection is replaced. This is also the timeout
     /// of each new connection.
@@ -46,13 +47,13 @@ package struct ReplicationSettings: Sendable {
     /// The minimum time between two reports of this node's synced positions to a peer. A report is sent when the peer's
     /// digest (a hash of its synced positions) differs from this node's digest.
     package var vectorInterval: Duration = .seconds(1)
-    /// Once all members have reported the same digest (hash of synced positions) for this long, no more records are
-    /// expected from processes that have ended.
+    /// How long all members must report the same digest (hash of synced positions) before this node concludes that it
+    /// has all records from processes that have ended.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
     package var pullTimeout: Duration = .seconds(5)
-    /// The maximum number of pulls (requests for records) from one peer that can wait on this node. Further pulls are
-    /// ignored, and the peer repeats them later.
+    /// The maximum number of pulls (requests for records) that this node queues for one peer. Further pulls from that
+    /// peer are ignored, and the peer repeats them later.
     package var maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
@@ -62,10 +63,10 @@ package struct ReplicationSettings: Sendable {
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
     ///   node drops its copy of the filters, and the peer resends all of them later.
     package var maximumControlItems = 1_024
-    /// The maximum number of frames from one peer that a node may have received but not yet synced.
+    /// The maximum number of frames on one connection that the receiver has not yet synced.
     ///
-    /// If a peer reaches this limit, this node stops sending to it. If this node reaches the limit, it gives the peer
-    /// no more flow control credit.
+    /// The limit applies in both directions. If a peer has this many unsynced frames from this node, this node stops
+    /// sending. If this node has this many from a peer, it gives the peer no more flow control credit.
     package var maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during
@@ -79,14 +80,14 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of partitions per peer for which this node tracks missing messages. If further partitions
     /// have gaps, their missing messages are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// How many bytes of peer messages can wait for room in the send window to one peer. Further peer messages return
-    /// to their senders.
+    /// The size limit, in bytes, of the queue in which messages for one peer's event loops wait to be sent. If the
+    /// queue is full, further messages go back to the event loops that sent them.
     package var peerMessageBytes = 16 * 1_024 * 1_024
     /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
     /// fetched again later.
     package var earlyBytes = 1_024 * 1_024
 
-    /// How long a peer may take to send records that this node has lost, before another peer is asked.
+    /// When this node asks a peer for lost records, how long it waits before it asks another peer.
     package var repairTimeout: Duration = .seconds(5)
     /// How long to wait for unreachable peers before readers are told that records are lost.
     package var repairReportDelay: Duration = .seconds(10)

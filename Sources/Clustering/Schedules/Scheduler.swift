@@ -13,8 +13,8 @@ import Model
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
-    /// How late a firing may be: 30 s. This is well above the time to detect a crash, and well below the deduplication
-    /// window.
+    /// How late a firing may run: 30 s. This is much longer than the time to detect a crash, and much shorter than the
+    /// deduplication window.
     package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID
@@ -51,8 +51,8 @@ package struct Scheduler {
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
             let earliest = now - Self.misfireWindow
-            // If the clock was set back a long way, the stored time is in the future. Ignore the stored time.
-            // Otherwise, the schedule would not fire until the clock reaches that time.
+            // If the clock was set back a long way, the time in `considered` is in the future. Ignore that time, or the
+            // schedule would not fire until the clock has caught up.
             let last = considered[schedule.id].flatMap { $0 > now + Self.misfireWindow ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
                 next[schedule.id] = schedule.action.isRetried ? last : max(now, last)
@@ -73,8 +73,8 @@ package struct Scheduler {
     /// Reports that all returned firings of a schedule are done.
     package mutating func finished(_ id: String) { running.remove(id) }
 
-    /// Sorts members by their priority for a schedule (rendezvous hashing), highest first. The weight is a 64-bit
-    /// FNV-1a hash of both ids, followed by the finalizer of SplitMix64.
+    /// Sorts members by their weight for a schedule, highest first (rendezvous hashing). The weight is the 64-bit
+    /// FNV-1a hash of the schedule's id and the member's id, mixed with the finalizer of SplitMix64.
     ///
     /// See D. Thaler, C. Ravishankar: "Using Name-Based Mappings to Increase Hit Rates", 1998.
     package static func order(of id: String, _ members: [NodeID]) -> [NodeID] {
@@ -92,8 +92,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing is postponed, rather than skipped, if it cannot run on time. This applies in two cases: the
-    /// firing has failed with a temporary error, or the schedule's previous firing is still running.
+    /// Whether a firing that cannot run on time is postponed (true) or skipped (false). A firing cannot run on time if
+    /// it fails with a temporary error, or if the schedule's previous firing is still running.
     package var isRetried: Bool {
         switch self {
         case .publish: true

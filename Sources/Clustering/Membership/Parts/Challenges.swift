@@ -3,12 +3,13 @@ import Model
 /// The node id conflicts that this node is resolving, at most one per id. In a conflict, two processes claim the same
 /// id.
 ///
-/// A restarted node and a copied data directory look the same: a new process of a known node sends packets. To tell the
-/// two cases apart, this node pings the earlier process (the incumbent) if that process is still considered alive. If
-/// the incumbent answers, the new process (the newcomer) is refused and must exit. Otherwise the incumbent is declared
-/// dead, and the newcomer is accepted.
+/// When a new process sends packets with a known node id, either the node has restarted, or someone has started a
+/// second node from a copy of its data directory. To tell the two cases apart, this node pings the earlier process (the
+/// incumbent) if that process is still considered alive. If the incumbent answers, the new process (the newcomer) is
+/// refused and must exit. Otherwise the incumbent is declared dead, and the newcomer is accepted.
 package struct Challenges: Sendable {
-    /// Checks whether the process that owns a node id still answers, after a newcomer has claimed that id.
+    /// One conflict: a new process has claimed a node id, and this node is checking whether the current owner of the id
+    /// still answers.
     package struct Challenge: Equatable, Sendable {
         /// The process that owns the id.
         package let incumbent: Run
@@ -56,8 +57,8 @@ package struct Challenges: Sendable {
                 pingsLeft: settings.challengePings, nextAt: now))
     }
 
-    /// Returns the steps that are due in the node id conflicts. Drops a conflict if the process that owns the id is no
-    /// longer considered alive.
+    /// Advances all node id conflicts and returns the steps that are now due. Drops a conflict if the current owner of
+    /// the id is no longer considered alive.
     package mutating func advance(to now: MonotonicTime, members: MemberList) -> [Step] {
         var steps: [Step] = []
         for index in challenges.indices.reversed() where challenges[index].nextAt <= now {

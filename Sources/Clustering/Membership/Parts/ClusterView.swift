@@ -2,7 +2,7 @@ import Model
 
 /// What this node knows about the members of the cluster, and which changes it must still send to the others.
 package struct ClusterView: Sendable {
-    /// The result of a report about a member.
+    /// The result of merging a reported member record into this view.
     package enum Change: Equatable {
         /// The report contains nothing newer than the known record.
         case outdated
@@ -75,7 +75,7 @@ package struct ClusterView: Sendable {
     private mutating func makeRoom() -> Bool {
         if others.members.count + 1 < settings.maximumMembers { return true }
         guard let node = others.removeOneThatLeft() else { return false }
-        // The dropped member's record can no longer be sent.
+        // Also take the removed member out of the gossip queue, because there is no record left to send.
         queue.remove(node)
         return true
     }
@@ -91,8 +91,8 @@ package struct ClusterView: Sendable {
     /// Starts to ping a suspected member regularly.
     package mutating func pingSuspect(_ node: NodeID, at now: MonotonicTime) { suspicions.ping(node, at: now) }
 
-    /// The suspected members that must be pinged now, and those that did not refute the suspicion in time
-    /// (`isExpired`). Sorted by id.
+    /// Returns the suspected members that need action now, sorted by id. If `isExpired` is true, the member did not
+    /// refute the suspicion in time. Otherwise the member must be pinged.
     package mutating func dueSuspicions(at now: MonotonicTime) -> [(node: NodeID, isExpired: Bool)] {
         suspicions.due(at: now, pingInterval: settings.suspectPingInterval)
     }

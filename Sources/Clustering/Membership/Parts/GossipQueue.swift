@@ -3,8 +3,8 @@ import Model
 
 /// The members whose changed records must still be sent, and how many times each record has been sent.
 ///
-/// The queue contains only ids. The current record is looked up when it is sent. So the queue is never longer than the
-/// member list.
+/// The queue holds each member's id at most once, so it is never longer than the member list. It holds no records: the
+/// caller looks up the current record when it builds a packet.
 package struct GossipQueue: Sendable {
     private struct Entry: Sendable {
         let node: NodeID
@@ -44,8 +44,8 @@ package struct GossipQueue: Sendable {
         entries.removeAll { $0.node == node }
     }
 
-    /// How many times each record is sent in a cluster of `members`: `multiplier` × ⌈log10(N + 1)⌉, as in
-    /// `retransmitLimit` of memberlist.
+    /// Returns how many times each record is sent: `multiplier` × ⌈log10(`members` + 1)⌉. The formula comes from
+    /// `retransmitLimit` in HashiCorp's memberlist.
     package static func retransmitLimit(multiplier: Int, members: Int) -> Int {
         multiplier * Int(log10(Double(members + 1)).rounded(.up))
     }

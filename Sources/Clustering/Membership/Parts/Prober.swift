@@ -9,8 +9,8 @@ package struct Prober: Sendable {
     package enum Step: Equatable {
         /// Ping the target again, and ask other members (the relays) to ping it too.
         case askRelays([Member], target: Member, number: UInt32)
-        /// Nobody got an answer from the target. `target` is nil if a new process has replaced the probed one in the
-        /// meantime.
+        /// Neither this node nor any member that it asked got an answer from the target. `target` is nil if the probed
+        /// node now runs as a new process.
         case failed(target: Member?)
     }
 
@@ -19,7 +19,7 @@ package struct Prober: Sendable {
     private var current: Probe?
     /// The members that remain to be probed in this round. They are taken from the end of the array.
     private var order: [NodeID] = []
-    /// When the next probe starts, if none is running.
+    /// When the next probe starts. Ignored while a probe is running.
     private var nextAt: MonotonicTime
 
     /// The probe of one member, from the ping to the end of the probe interval.
@@ -29,13 +29,14 @@ package struct Prober: Sendable {
         let run: Run
         /// The number that the acknowledgement must have.
         let number: UInt32
-        /// When other members (relays) are asked to ping the target; nil if they were already asked or are not needed.
+        /// When to ask other members (relays) to ping the target; nil if they were already asked or the target has
+        /// answered.
         var relaysAt: MonotonicTime?
         /// When the probe fails if there is no answer.
         var endsAt: MonotonicTime
         /// The members that were asked to ping the target too.
         var relays: [NodeID] = []
-        /// The members that also pinged the target for this node (relays), and reported that they got no answer.
+        /// The members in `relays` that have reported that they got no answer from the target.
         var nacks: [NodeID] = []
         /// Whether the target has answered.
         var isAcknowledged = false
@@ -50,7 +51,7 @@ package struct Prober: Sendable {
     /// When to continue the current probe, or to start the next one.
     package var nextDeadline: MonotonicTime { current.map { $0.relaysAt ?? $0.endsAt } ?? nextAt }
 
-    /// Inserts a newly alive member at a random point in the current round (SWIM §4.3).
+    /// Adds a member that has just joined or returned to the current round of probes, at a random position (SWIM §4.3).
     package mutating func insert(_ node: NodeID, using random: inout RandomSource) {
         guard !order.contains(node) else { return }
         order.insert(node, at: Int.random(in: 0...order.count, using: &random))
@@ -111,15 +112,15 @@ package struct Prober: Sendable {
         health.adjust(by: -1)
     }
 
-    /// Notes that a relay (a member that pinged the target for this node) got no answer either. So the missing answer
-    /// is not caused by a problem on this node.
+    /// Records that a relay (a member that pinged the target for this node) got no answer either. Such a report
+    /// suggests that the problem lies with the target and not with this node.
     package mutating func recordNack(_ number: UInt32, from node: NodeID) {
         guard let probe = current, probe.number == number else { return }
         guard probe.relays.contains(node), !probe.nacks.contains(node) else { return }
         current?.nacks.append(node)
     }
 
-    /// Gives later probes more time, because missed answers may mean that this node itself is slow.
+    /// Gives later probes more time. Call it when there is a sign that this node itself is slow.
     package mutating func distrustOwnTiming() { health.adjust(by: 1) }
 
     /// Postpones all timers by `stall`, the time for which this process was paused.
@@ -133,7 +134,7 @@ package struct Prober: Sendable {
 
 /// A score that rises when this node appears to be slow itself (Lifeguard §4.1, local health multiplier).
 ///
-/// 0 is healthy. Each point adds one more interval to the duration of a probe.
+/// A score of 0 means healthy. Each point makes a probe last one probe interval longer.
 package struct LocalHealth: Sendable {
     /// The score ranges from 0 (healthy) to `maximum`.
     package private(set) var score = 0
@@ -143,7 +144,7 @@ package struct LocalHealth: Sendable {
         self.maximum = maximum
     }
 
-    /// Changes the score within its bounds.
+    /// Adds `change` to the score, and clamps the result to the range from 0 to `maximum`.
     package mutating func adjust(by change: Int) {
         score = min(maximum, max(0, score + change))
     }

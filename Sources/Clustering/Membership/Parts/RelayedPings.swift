@@ -10,11 +10,11 @@ package struct RelayedPings: Sendable {
         package let target: NodeID
         /// The process that requested the ping.
         package let requester: ProcessAddress
-        /// The number of the request.
+        /// The number in the ping request. Replies to the requester carry this number.
         package let requestNumber: UInt32
         /// When to tell the requester that the target has not answered yet (a nack); nil once the nack has been sent.
         package fileprivate(set) var nackAt: MonotonicTime?
-        /// When the ping is forgotten.
+        /// When this node stops waiting for an answer and discards the ping.
         package fileprivate(set) var endsAt: MonotonicTime
     }
 
@@ -47,8 +47,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have gone unanswered for so long that the requester must be told now (a nack). Also
-    /// discards expired pings.
+    /// Returns the unanswered pings that have just timed out. For each one, the caller must tell the requester that the
+    /// target has not answered (a nack). Also discards expired pings.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

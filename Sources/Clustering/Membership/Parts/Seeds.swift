@@ -1,6 +1,6 @@
 import Model
 
-/// The addresses from the configuration at which other nodes may be found.
+/// The seeds: configured addresses at which this node looks for other nodes.
 ///
 /// This node keeps sending hellos to each address, with exponential backoff, until it knows a live node at that
 /// address.
@@ -19,7 +19,7 @@ package struct Seeds: Sendable {
     /// The maximum number of seeds. Further ones are ignored.
     package static let maximumCount = 256
 
-    /// This node. Its own address may be a seed.
+    /// This node's id. It is needed because one of the seeds may be this node's own address.
     private let local: NodeID
     private let settings: MembershipSettings
     private var seeds: [Seed] = []
@@ -73,7 +73,7 @@ package struct Seeds: Sendable {
         return seeds.filter { $0.met != local }.map(\.hostPort)
     }
 
-    /// Whether a seed needs a hello, because no living node is known at its address.
+    /// Whether a seed needs a hello. It does if no living node is known at its address.
     private func isWanted(_ seed: Seed, _ members: MemberList) -> Bool {
         guard let met = seed.met else { return true }
         return met != local && members[met]?.state.isLiving != true

@@ -37,8 +37,8 @@ package struct Suspicions: Sendable {
         suspicions[index].nextPingAt = suspicions[index].nextPingAt ?? now
     }
 
-    /// The members whose suspicion has timed out (`isExpired`), and those that must be pinged now. The caller ends the
-    /// expired suspicions.
+    /// Returns the suspected members that need action now. If `isExpired` is true, the suspicion has timed out, and the
+    /// caller must end it. Otherwise the caller must ping the member.
     package mutating func due(at now: MonotonicTime, pingInterval: Duration) -> [(node: NodeID, isExpired: Bool)] {
         var due: [(node: NodeID, isExpired: Bool)] = []
         for index in suspicions.indices {
@@ -61,8 +61,9 @@ package struct Suspicions: Sendable {
 /// The timer of a suspected member. If the member does not refute the suspicion before the timer expires, it is
 /// declared dead.
 ///
-/// The timeout starts long and shrinks with each independent confirmation (Lifeguard §4.2): max(minimum, maximum −
-/// (maximum − minimum) × log(C + 1) / log(K + 1)) for C of K confirmations.
+/// The timeout starts long and shrinks each time another member confirms the suspicion (Lifeguard §4.2). With C
+/// confirmations received and K expected, the timeout is max(minimum, maximum − (maximum − minimum) × log(C + 1) /
+/// log(K + 1)).
 package struct Suspicion: Sendable {
     /// The suspected member.
     package let node: NodeID
@@ -70,7 +71,8 @@ package struct Suspicion: Sendable {
     package private(set) var startedAt: MonotonicTime
     /// The members that suspect `node`, sorted by id. At most ``MemberUpdate/maximumAccusers``.
     package private(set) var accusers: [NodeID]
-    /// When this node next pings the suspected member; nil if the suspicion comes only from other members.
+    /// When to ping the suspected member next. It is nil if this node has only heard of the suspicion from other
+    /// members.
     package fileprivate(set) var nextPingAt: MonotonicTime?
 
     private let minimum: Duration

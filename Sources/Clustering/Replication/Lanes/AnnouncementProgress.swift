@@ -2,8 +2,8 @@ import Model
 
 /// What this node has announced to a peer, and what the peer has confirmed.
 ///
-/// The announcements are the node's interest (the filters that its clients subscribe to), presence, subscriber counts,
-/// synced positions and clock.
+/// A node announces its interest (the filters that its clients subscribe to), which clients are present in topics, its
+/// subscriber counts, how far it has synced each journal, and the reading of its clock.
 package struct AnnouncementProgress {
     private var owesVector = false
     private var lastVector: MonotonicTime?
@@ -20,7 +20,7 @@ package struct AnnouncementProgress {
     /// When this node last sent its clock reading to the peer.
     private var lastClock = MonotonicTime.zero
 
-    /// Tracks which versions of this node's presence set were queued for the peer, sent to it, and received by it.
+    /// Tracks the delivery of this node's presence set (the clients that are present in topics) to the peer.
     private struct Presence {
         /// The last version that was queued for the peer or sent to it; 0 for none.
         var told: UInt64 = 0
@@ -46,7 +46,8 @@ package struct AnnouncementProgress {
 
     // MARK: Announcements
 
-    /// Queues an announcement of the last positions that this node has synced, at most once per `interval`.
+    /// Queues an announcement that tells the peer how far this node has synced each journal. Does so at most once per
+    /// `interval`.
     package mutating func announceVector(interval: Duration, at now: MonotonicTime) {
         if let lastVector, now - lastVector < interval { return }
         lastVector = now
@@ -75,10 +76,11 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Checks whether the peer's copies of this node's subscribed filters and presence set are up to date.
+    /// Checks whether the peer still has its copies of this node's subscribed filters and presence set. `interest` and
+    /// `theirs` are the versions that the peer has reported.
     ///
-    /// Version 0 means that the peer has dropped its copy, for example because it considered this node dead. This node
-    /// then resends the whole set, at most once per `interval`.
+    /// Version 0 means that the peer has dropped that copy, for example because the peer considered this node dead.
+    /// This node then resends the whole set, at most once per `interval`.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
@@ -93,8 +95,8 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Returns whether `interval` has passed since this node last sent its clock reading. If so, restarts the interval,
-    /// and the caller must send a new reading.
+    /// Returns true if at least `interval` has passed since this node last sent its clock reading. In that case, the
+    /// interval starts again, and the caller must send a new reading.
     package mutating func takeClock(after interval: Duration = .zero, at now: MonotonicTime) -> Bool {
         guard now - lastClock >= interval else { return false }
         lastClock = now
@@ -160,8 +162,8 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// Each node sends its peers a versioned list of the clients that are present in topics. Returns the version to
-    /// which this item updates the peer's copy, or nil if the item is not such an update.
+    /// The version of this node's presence list that the peer will have after it receives this item; nil if the item
+    /// does not update that list. The presence list names the clients that are present in topics.
     ///
     /// A full list can be sent in several parts. Only the last part completes the update, so the others return nil.
     fileprivate var presenceThrough: UInt64? {

@@ -9,7 +9,7 @@ package struct EnvelopeQueue {
 
     package init() {}
 
-    /// Adds a peer message. Returns false if the queue would exceed `limit` bytes.
+    /// Queues a message for the peer. Returns false if the queue would exceed `limit` bytes.
     package mutating func append(_ envelope: Envelope, limit: Int) -> Bool {
         guard bytes + envelope.bytes.count <= limit else { return false }
         envelopes.append(envelope)
@@ -25,7 +25,7 @@ package struct EnvelopeQueue {
         }
     }
 
-    /// Removes and returns the peer messages that may be returned to their senders.
+    /// Removes and returns the queued messages whose ``ReturnPolicy`` allows them to go back to their senders.
     package mutating func removeReturnable() -> [Envelope] {
         let returned: [Envelope] = envelopes.filter { $0.returnPolicy != .never }
         envelopes.removeAll { $0.returnPolicy != .never }

@@ -11,8 +11,8 @@ struct Lane {
     let version: UInt8
     var window: SendWindow
     var inbound = ReceiveWindow()
-    /// The queued control items: the start of the session, requests for records, and answers to the peer. They are sent
-    /// before any records.
+    /// The control items that wait to be sent: the item that starts the session, requests for records, and answers to
+    /// the peer. They are sent before any records.
     private(set) var control: [LaneItem] = []
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
@@ -20,15 +20,15 @@ struct Lane {
     var told = AnnouncementProgress()
     var interest = PeerInterest()
     var digests = DigestComparison()
-    /// The positions that the peer last reported for every journal (the records of one process for one group of
-    /// topics).
+    /// The peer's latest report of its position in each journal. A journal holds the records that one process wrote for
+    /// one group of topics.
     var known = VersionVector()
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
     /// Whether the membership protocol considers the peer alive.
     var isReachable = true
-    /// Whether frames are currently blocked in one or both directions. The peer may still be considered alive, because
-    /// that is decided by gossip.
+    /// Whether frames currently fail to get through in one or both directions. A silent peer may still count as alive,
+    /// because liveness is decided by gossip and not by this connection.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit.
@@ -75,8 +75,8 @@ struct Lane {
 
     /// Returns whether a heartbeat (pulse) is due, and if so, marks it as sent.
     ///
-    /// Heartbeats are sent even on a busy connection, because no other item tells the peer what this node is missing.
-    /// This node may be missing the peer's announcements, or the records of a third node.
+    /// Heartbeats are sent even on a busy connection. Only a heartbeat tells the peer that this node is missing some of
+    /// the peer's announcements, or some records of a third node.
     mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -102,7 +102,8 @@ struct Lane {
         told.compare(interest: interest, presence: presence, in: window, interval: interval, at: now)
     }
 
-    /// Reports what is synced on this node: everything up to a local sequence number, and the positions in `vector`.
+    /// Records that this node has synced its log up to the local sequence number `sequence`, and each journal up to its
+    /// position in `vector`.
     mutating func synced(through sequence: UInt64, _ vector: VersionVector) {
         let run = self.run
         inbound.synced(through: sequence) { slot in run.map { vector[$0, slot] } ?? .max }
@@ -133,7 +134,7 @@ struct Lane {
     ///
     /// A full queue has two effects:
     ///
-    /// - This node starts no pulls from the peer.
+    /// - This node starts no pulls (requests for records) from the peer.
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
     ///   node drops its copy of the filters, and the peer resends all of them later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
@@ -143,8 +144,8 @@ struct Lane {
         push.isOutdated ? 0 : window.room(bytes: settings.windowBytes, frames: settings.maximumUnsyncedFrames)
     }
 
-    /// Fills the next frame in order of priority: control items, peer messages, items read from the log or a ring
-    /// buffer, and this node's newest records.
+    /// Fills the next frame. In order of priority, it takes control items, messages for the peer's event loops, items
+    /// that were read from the log or a ring buffer, and finally this node's newest records.
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
         var taken = 0
         for item in control {
@@ -158,12 +159,12 @@ struct Lane {
         if push.fill(&body, from: tail, interest: &interest) { window.passedOver(through: push.through) }
     }
 
-    /// Keeps a frame until the peer has received it.
+    /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.
     mutating func enqueue(_ body: FrameBody, at now: MonotonicTime) -> (sequence: UInt64, body: [UInt8]) {
         window.append(body, ownThrough: push.through, presence: told.sentPresence, at: now)
     }
 
-    /// The high watermarks to send to the peer.
+    /// Returns the high watermarks (the last offsets of memory topics) that must be sent to the peer now.
     mutating func takeHighWatermarks(_ ledger: any ReplicaLedger) -> [HighWatermark] {
         push.takeHighWatermarks(&interest, ledger: ledger)
     }
@@ -179,7 +180,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Removes and returns the messages that event loops have sent to the peer and that the peer has not confirmed,
-    /// oldest first. A message is included only if its ``ReturnPolicy`` allows it to go back to its sender.
+    /// Takes back the unconfirmed messages that this node's event loops addressed to the peer, and returns them, oldest
+    /// first. Takes only messages whose ``ReturnPolicy`` allows them to go back to their senders.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

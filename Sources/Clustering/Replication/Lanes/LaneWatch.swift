@@ -1,7 +1,7 @@
 import Model
 
-/// Detects members that are alive but exchange no frames with this node, for example because a firewall blocks the bus
-/// port.
+/// Detects members that are alive but exchange no frames with this node. This happens, for example, when a firewall
+/// blocks the replication (bus) port.
 struct LaneWatch {
     /// When the connection to a peer stopped working, and whether the outage was reported.
     private struct Outage {
@@ -19,8 +19,8 @@ struct LaneWatch {
 
     /// Records whether the lane (the connection) to a living peer works.
     ///
-    /// - Returns: `down` once per outage, when the outage has lasted for `limit`. Returns `up` when a reported outage
-    ///   has ended.
+    /// - Returns: `down` the first time that an outage is found to have lasted for `limit`, and `up` when that outage
+    ///   ends. Otherwise nil.
     mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
         guard !isUp else { return outages.removeValue(forKey: peer)?.isReported == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)

@@ -2,7 +2,7 @@ import Model
 
 /// The memory topics that the clients of a peer subscribe to.
 package struct PeerInterest {
-    /// The version of the peer's subscribed filters that this node has; 0 for none.
+    /// The version of this copy of the peer's subscribed filters; 0 if this node has no copy.
     package private(set) var version: UInt64 = 0
     private var wanted = FilterTree<Void>()
     private var verdicts: [TopicName: Bool] = [:]
@@ -12,14 +12,15 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Keeps only the high watermarks of topics that the peer does not subscribe to yet.
+    /// Filters `marks`, the high watermarks (last offsets) of topics. Keeps a watermark only if the peer does not
+    /// subscribe to its topic yet.
     ///
     /// If the peer already subscribes to a topic, messages below the watermark may still be on their way to the peer.
     /// The watermark would make the peer think that these messages are missing.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
-    /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not
-    /// the current version.
+    /// Updates the filters from version `base` to `version`. If `base` is 0, `added` replaces all filters. Any other
+    /// `base` must equal the current version, or the update is ignored.
     package mutating func apply(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]) {
         guard base == 0 || base == self.version else { return }
         if base == 0 { wanted = FilterTree() }

@@ -1,7 +1,7 @@
 import Model
 
-/// A peer's requests that require this node to read its log or ring buffers. At most one read of each kind runs at a
-/// time.
+/// The requests from a peer that this node answers by reading its log or ring buffers. There are three kinds: pulls,
+/// fetches and repairs. At most one read of each kind runs at a time.
 package struct PeerReads {
     private var pulls: [Pull] = []
     private var fetch: Fetch?
@@ -9,8 +9,8 @@ package struct PeerReads {
     /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.
     private var hasStaleRepairRead = false
 
-    /// A peer's request for records that another process wrote: a process of another node, or an earlier process of
-    /// this node.
+    /// A peer's request for records that this process did not write. They come from another node, or from an earlier
+    /// process of this node.
     private struct Pull {
         let origin: Origin
         var after: [UInt64]
@@ -36,10 +36,10 @@ package struct PeerReads {
 
     // MARK: Requests
 
-    /// Adds a peer's request for the records of an origin (the process that wrote them).
+    /// Adds a peer's request for the records that the process `origin` wrote.
     ///
-    /// The request is ignored if the peer is already pulling this origin, or if `limit` requests are waiting. The peer
-    /// repeats an ignored request later.
+    /// The request is ignored if the peer already has an open request for the same `origin`, or if `limit` requests are
+    /// waiting. The peer repeats an ignored request later.
     package mutating func pull(_ origin: Origin, after positions: [UInt64], limit: Int) {
         guard pulls.count < limit, !pulls.contains(where: { $0.origin == origin }) else { return }
         pulls.append(Pull(origin: origin, after: positions))
@@ -50,7 +50,7 @@ package struct PeerReads {
         fetch = Fetch(memoryPartition: memoryPartition, after: offset)
     }
 
-    /// Records the peer's request for records that it has lost, replacing its previous request.
+    /// Stores the peer's request to resend records that the peer has lost. Replaces any earlier request of this kind.
     package mutating func repair(_ run: AbsentRange) {
         if repair?.isReading == true { hasStaleRepairRead = true }
         repair = Repair(run: run)
@@ -109,7 +109,8 @@ package struct PeerReads {
         return items + [.pulled(origin)]
     }
 
-    /// Converts a part of the log to items for a peer that has lost records. Returns nil if no such read is running.
+    /// Converts a chunk of the log to items that answer the peer's request for lost records. Returns nil if no log read
+    /// is running for such a request.
     package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
             // This chunk was read for an old request, and the peer has sent a new request since then. Ignore the chunk:
@@ -122,7 +123,8 @@ package struct PeerReads {
         for case .record(let record) in chunk.items where repair.run.holds(record) { items.append(.record(record)) }
         self.repair!.next = chunk.next
         self.repair!.isReading = false
-        // If the read found new damage, the next read starts after it.
+        // Keep reading until the end of the log. If this read stopped at newly found damage, the next read starts after
+        // the damaged part.
         guard chunk.isAtEnd else { return items }
         self.repair = nil
         return items + [.repaired(repair.run)]

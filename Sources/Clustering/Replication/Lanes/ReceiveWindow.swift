@@ -11,22 +11,22 @@ package struct ReceiveWindow {
     private var unsynced: [UnsyncedFrame] = []
     /// Whether an acknowledgement must be sent.
     package private(set) var owesAcknowledgement = false
-    /// The frames whose acknowledgement is delayed.
+    /// The number and total size of the frames whose acknowledgement is being delayed.
     private var delayed = (frames: 0, bytes: 0)
     /// When the delayed acknowledgement is due; `.distantFuture` if there is none.
     package private(set) var nextDeadline = MonotonicTime.distantFuture
 
-    /// When the unacknowledged frames reach either of these limits, an acknowledgement is sent at once. Otherwise the
-    /// peer might have to stop sending.
+    /// Limits on delaying an acknowledgement. When the number or total size of unacknowledged frames reaches its limit,
+    /// this node acknowledges them at once. A longer delay could force the peer to stop sending.
     package static let delayLimit = (frames: 64, bytes: LaneFrame.targetBytes)
 
     private struct UnsyncedFrame {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// Set if this node refused records of the frame because earlier records were missing. Holds the last refused
-        /// position in each slot (hash bucket of topics). The frame becomes durable only after the peer has resent the
-        /// refused records and this node has synced them.
+        /// Empty unless this node refused some of the frame's records because earlier records were missing. Maps each
+        /// slot (hash bucket of topics) to the position of its last refused record. The frame becomes durable only
+        /// after the peer has resent the refused records and this node has synced them.
         let early: [Slot: UInt64]
     }
 
@@ -37,8 +37,8 @@ package struct ReceiveWindow {
 
     /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier frame is missing.
     ///
-    /// - Parameter delay: the size of the frame, and the deadline for acknowledging it. The delay gives this node time
-    ///   to sync the frame's records first. If `delay` is nil, the acknowledgement is due at once.
+    /// - Parameter delay: lets the acknowledgement wait until `end`, so that this node can sync the frame's records
+    ///   first. `bytes` is the size of the frame. If `delay` is nil, the acknowledgement is due at once.
     package mutating func accept(_ number: UInt64, delay: (bytes: Int, end: MonotonicTime)? = nil) -> Bool {
         let isNext = number == received + 1
         if isNext { received = number }
@@ -67,9 +67,10 @@ package struct ReceiveWindow {
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
     }
 
-    /// Reports that everything up to a local sequence number is synced on this node.
+    /// Records that this node has synced its log up to the local sequence number `sequence`.
     ///
-    /// - Parameter position: returns how far this node has synced one of the peer's current journals.
+    /// - Parameter position: given a slot (hash bucket of topics), returns how far this node has synced the records
+    ///   that the peer's current process wrote in that slot.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

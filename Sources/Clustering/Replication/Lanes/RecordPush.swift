@@ -4,14 +4,14 @@ import Model
 /// Decides which of this node's own records to send to a peer next. The records come from memory if the peer is almost
 /// up to date, and from the log otherwise.
 ///
-/// This type also queues the items that were read for the peer from the log or from a ring buffer. These items are sent
-/// first.
+/// Items that this node reads from the log or from a ring buffer for the peer are also queued here. They are sent
+/// before the records from memory.
 package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
         case unstarted
-        /// Records come from memory. `index` refers to the next record to send; it counts from the first record that
-        /// this process wrote.
+        /// Records come from memory. `index` is the next record to send, where 0 is the first record that this process
+        /// wrote.
         case tail(index: Int)
         /// Records come from the log, starting at this local sequence number. `isReading` is true while a read is
         /// running.
@@ -30,12 +30,13 @@ package struct RecordPush {
     /// How many log reads were still running when the push to the peer was restarted. The results of these reads are
     /// ignored.
     private var staleReads = 0
-    /// Whether reading the log for this peer has skipped records that are no longer retained. The flag is cleared at
-    /// the end of the log.
+    /// Whether a log read for this peer has skipped records because they are no longer retained. The flag is cleared
+    /// when a read reaches the end of the log.
     private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
-    /// The last offset sent in each memory topic. An entry is removed once its offset is announced as a high watermark.
+    /// For each memory topic, the offset of the last message that was sent to the peer (the high watermark). An entry
+    /// is removed once the watermark has been announced to the peer.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasSkippedRecords = false
@@ -45,11 +46,12 @@ package struct RecordPush {
 
     package init() {}
 
-    /// Whether items that were read are waiting to be sent.
+    /// Whether any items from the log or a ring buffer are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
-    /// Starts or restarts the push after the positions that the peer has reported. If all the records that the peer
-    /// lacks are still in memory, they are sent from there. Otherwise they are read from the log.
+    /// Starts or restarts sending this node's records, skipping those that the peer has according to `vector`. If all
+    /// the records that the peer lacks are still in memory, they are sent from there. Otherwise they are read from the
+    /// log.
     ///
     /// - Returns: the local sequence number up to which the peer has this node's records.
     package mutating func start(from vector: VersionVector, of own: Origin, tail: RecordTail) -> UInt64 {
@@ -59,8 +61,8 @@ package struct RecordPush {
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
         omitsRecords = false
-        // Unsent messages of memory topics may already have been evicted from memory, and they are never in the log.
-        // Send all high watermarks, so that the peer can detect the gaps.
+        // The peer may have missed messages of memory topics: they can be evicted before they are sent, and they are
+        // never in the log. Send the last offset (high watermark) of each topic, so that the peer can detect gaps.
         hasSkippedRecords = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
             source = .tail(index: tail.base)
@@ -84,9 +86,11 @@ package struct RecordPush {
 
     // MARK: Sending
 
-    /// Fills a frame with the items that were read, and then with this node's records from memory.
+    /// Fills a frame, first with the queued items from the log or a ring buffer, then with this node's records from
+    /// memory.
     ///
-    /// - Returns: true if the frame stays empty because all records up to ``through`` have been sent or skipped.
+    /// - Returns: true if the frame is empty because there is nothing left to send. In that case, every record up to
+    ///   ``through`` was either sent earlier or skipped.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
@@ -162,14 +166,16 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // After a restart of the push, wait until all older reads have finished. Their results are ignored. Reads can
-        // finish in any order, so a new read that finished first would be ignored by mistake.
+        // After the push restarts, the next `staleReads` results are ignored, because they should belong to old reads.
+        // But reads can finish in any order, so a new read could be mistaken for an old one. To prevent that, start no
+        // new read until all old reads have finished.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
     }
 
-    /// Processes a part of the log. Returns false if the read started before the push restarted.
+    /// Queues the result of a log read for sending. If the push has restarted since the read began, ignores the result
+    /// and returns false.
     ///
     /// - Parameters:
     ///   - snapshot: returns a snapshot of the registry (the cluster metadata). The snapshot is sent first if some
@@ -209,13 +215,13 @@ package struct RecordPush {
         return true
     }
 
-    /// Queues items that were read for the peer. They are sent first, and then this node continues with its own
-    /// records.
+    /// Queues items that this node has read to answer a request from the peer. They are sent before this node continues
+    /// with its own records.
     package mutating func append(_ items: [LaneItem]) { prepared += items }
 }
 
 extension JournalChunk {
-    /// The items that a peer lacks.
+    /// Returns the items of this chunk that the peer does not have yet.
     ///
     /// - Parameter positions: for each slot (hash bucket of topics), the last position that the peer has or that was
     ///   sent to it. The positions are advanced past the returned items.

@@ -14,8 +14,8 @@ package struct RecordTail {
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each slot (hash bucket of topics), the position of the last record that was removed from memory. If a peer
-    /// does not have that record yet, this node must read the log for it.
+    /// For each slot (hash bucket of topics), the position of the last record that was removed from memory. A peer that
+    /// does not have that record yet must be served from the log.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {
@@ -37,8 +37,8 @@ package struct RecordTail {
         while bytes > limit, records.count > 1 { dropFirst() }
     }
 
-    /// The index of the first record whose local sequence number is at least `sequence`; nil if records in that range
-    /// have already been removed.
+    /// The index of the first record whose local sequence number is at least `sequence`. Returns nil if some records
+    /// from `sequence` onward are no longer in memory.
     package func index(from sequence: UInt64) -> Int? {
         guard sequence >= coveredFrom else { return nil }
         var low = 0

@@ -8,8 +8,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// Sent frames that the peer has not synced yet. Once the peer has received a frame, it has all of this node's
-    /// records up to `ownThrough`.
+    /// The frames that were sent but that the peer has not synced yet. `ownThrough` is a local sequence number: with
+    /// that frame, the peer has received all of this node's records up to this number.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -17,8 +17,8 @@ package struct SendWindow {
     package var credit: UInt64 = 64 * 1_024
     /// When the peer last acknowledged a new frame, or when the unacknowledged frames were last resent.
     private var lastProgress: MonotonicTime
-    /// When the peer last acknowledged a new frame. If no frames were in flight, the time restarts when the next frame
-    /// is sent.
+    /// When the current wait for an acknowledgement began. It is set when the peer acknowledges a new frame, and when
+    /// this node sends a frame while no others are in flight.
     private var lastReceipt: MonotonicTime
     /// The peer has synced all of this node's records up to this local sequence number.
     package private(set) var ownDurable: UInt64 = 0
@@ -90,18 +90,19 @@ package struct SendWindow {
     /// How long this node has waited for the peer to acknowledge another frame; zero if no frames are in flight.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
-    /// Whether at least `frames` frames are in flight, and the peer has acknowledged none for `time`.
+    /// Whether at least `frames` frames are in flight, and this node has waited `time` or longer for an
+    /// acknowledgement.
     package func isStalled(frames: Int, for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.count >= frames && silence(at: now) >= time
     }
 
-    /// Whether the peer has received all frames, and its last new acknowledgement is at least `time` old.
+    /// Whether no frames have been in flight for at least `time`.
     package func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.isEmpty && now - lastReceipt >= time
     }
 
-    /// The frames to send again if the peer has received nothing for `interval`. If `isProbe` is true, returns only the
-    /// oldest frame.
+    /// Returns the unacknowledged frames to resend, if `interval` has passed without a new acknowledgement or a resend.
+    /// If `isProbe` is true, returns only the oldest frame.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
@@ -110,8 +111,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Removes peer messages from all unacknowledged frames, so that the messages can go back to their senders. Applies
-    /// only to messages whose ``ReturnPolicy`` allows it.
+    /// Takes the messages for the peer's event loops out of all unacknowledged frames, so that they can go back to
+    /// their senders. Takes only messages whose ``ReturnPolicy`` allows it.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -130,8 +131,9 @@ package struct SendWindow {
         self.ownDurable = ownDurable
     }
 
-    /// Notes that the records up to the local sequence number `sequence` were either sent, or skipped because the peer
-    /// does not need them. If the peer has synced all frames, the skipped records count as synced too.
+    /// Notes that each record up to the local sequence number `sequence` was either sent or skipped. A record is
+    /// skipped if the peer does not need it. If the peer has synced all frames, the skipped records count as synced
+    /// too.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -143,7 +145,8 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence that the peer will have once it receives this frame.
     let presence: UInt64
-    /// The messages between event loops in this frame that may be taken out and returned to their senders, in order.
+    /// This frame's messages for the peer's event loops, in order. Lists only the messages that may be taken out of the
+    /// frame and returned to their senders.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
@@ -153,8 +156,8 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the peer messages from the body, so that a retransmission of the frame does not contain them. If the
-    /// peer has already received the frame, it ignores the retransmission. If not, it never sees these messages.
+    /// Removes the `returnable` messages from the body, so that they are not included when the frame is resent. If the
+    /// peer received the original frame, it ignores the resent one. Otherwise the peer never sees these messages.
     ///
     /// - Returns: how many bytes shorter the body is.
     mutating func removeEnvelopes() -> Int {
@@ -165,7 +168,7 @@ private struct SentFrame {
     }
 }
 
-/// A message between event loops that was put into a frame, and the message's byte range in the frame's body.
+/// A message for a peer's event loop, and the byte range that the message occupies in the body of a frame.
 package struct SentEnvelope {
     package let range: Range<Int>
     package let envelope: Envelope

@@ -1,13 +1,13 @@
 import Model
 
-/// Determines which ended runs are final. A run is the time from one start of a node until its process ends. An ended
-/// run is final when no node will receive any more of its records.
+/// Determines which runs are final. A run is one process of a node, from start to exit. A run is final when it has
+/// ended and no node will receive any more of its records.
 ///
 /// Each run writes its own sequences of records, and no other run adds to them. So once all members have the same
 /// records of an ended run, no more can arrive.
 ///
-/// This keeps the cursors of clients short. A cursor normally has one entry for each run, but a single entry can
-/// represent a final run and all earlier runs of the same node.
+/// Knowing which runs are final keeps the cursors of clients short. A cursor normally has one entry for each run, but a
+/// single entry can represent a final run and all earlier runs of the same node.
 package struct EndedRunAgreement {
     /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
@@ -19,9 +19,9 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer can take part in the agreement. The peer must have reported its current process, and must
-        /// support cursor entries that cover several ended runs. An older build would misread these entries, and resend
-        /// messages that the client already has.
+        /// Whether the peer can help decide which runs (processes of nodes) are final. The peer must have reported its
+        /// current process. It must also understand cursor entries that cover several ended runs. An older build would
+        /// misread such an entry and resend messages that the client already has.
         package let canAgree: Bool
         /// The digest on which the peer and this node agree, and since when they have agreed.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
@@ -37,15 +37,14 @@ package struct EndedRunAgreement {
 
     /// Checks whether the reachable peers have the same records of ended runs (past processes) as this node.
     ///
-    /// - Parameters:
-    ///   - digest: a hash of this node's positions in the ended runs.
-    ///   - members: all other members of the cluster.
-    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
+    /// - Parameters: - digest: a hash of how far this node has synced the records of each ended run. - members: all
+    ///   other members of the cluster. - isAlone: whether this node is configured to join a cluster but has not met a
+    ///   peer yet. In that case, it
     ///     cannot know which records the peers have.
     ///   - interval: how long a peer must have reported `digest` before the peer counts as agreeing.
     /// - Returns: whether the caller must call ``update(_:through:)``. That is the case if all reachable peers report
-    ///   `digest`, and something has changed since the last update: either the digest, or whether all members agree on
-    ///   it.
+    ///   `digest`, and the result is new. It is new if the digest has changed since the last update, or if agreement
+    ///   among all members has been reached or lost.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime

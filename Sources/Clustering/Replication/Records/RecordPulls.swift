@@ -1,9 +1,10 @@
 import Model
 
-/// Tracks the running pulls. A pull is a request to a peer for the records of one origin (the process that wrote them).
+/// Tracks the pulls that are in progress. A pull asks a peer for the records that one process wrote. That process is
+/// called the origin.
 ///
-/// Normally, an origin pushes its records itself. A pull is needed when the origin has ended or is unreachable. Each
-/// origin is pulled from one peer at a time.
+/// Normally, an origin pushes its records itself. A pull is needed when the origin has ended or is unreachable. This
+/// node asks only one peer at a time for the records of an origin.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
@@ -16,10 +17,10 @@ package struct RecordPulls {
 
     package init() {}
 
-    /// Whether this node is pulling the records of an origin (the process that wrote them).
+    /// Whether this node is currently asking a peer for the records that the process `origin` wrote.
     package func isPulling(_ origin: Origin) -> Bool { pulls[origin] != nil }
 
-    /// Starts to pull the records of an origin (the process that wrote them) from a peer.
+    /// Notes that this node is now asking the peer `holder` for the records that the process `origin` wrote.
     package mutating func startPull(_ origin: Origin, from holder: NodeID, at now: MonotonicTime) {
         pulls[origin] = Pull(holder: holder, lastRecord: now)
     }
@@ -31,9 +32,9 @@ package struct RecordPulls {
         pulls[origin]!.hasBroughtRecords = true
     }
 
-    /// Called when a peer has sent everything that it has for a pull (a request for records). If the peer sent new
-    /// records, the pull ends now. Otherwise it ends after `pause`, so that this node does not ask the next peer
-    /// immediately.
+    /// Called when the peer `holder` has finished answering a pull (a request for records). If the answer contained new
+    /// records, the pull ends now. Otherwise the pull ends only after `pause`, so that this node does not ask the next
+    /// peer immediately.
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(
@@ -48,7 +49,7 @@ package struct RecordPulls {
         return false
     }
 
-    /// Ends all pulls from a peer, so that other peers are asked.
+    /// Ends all pulls that were sent to the peer `holder`, so that this node can ask other peers for those records.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
     /// Ends the pulls that have delivered no records for `timeout`.

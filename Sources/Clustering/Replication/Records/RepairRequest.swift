@@ -1,17 +1,17 @@
 import Model
 
-/// A range of positions that this node's log has lost, and what other nodes answered about it.
+/// A range of records that are lost from this node's log, and the answers that other nodes gave when asked for them.
 struct RepairRequest {
     let run: AbsentRange
     /// The positions that are still missing, in ascending order.
     private(set) var pieces: [Piece]
     /// When the request was added.
     let since: MonotonicTime
-    /// Whether the log has been told that the missing records are unavailable for now: only unreachable nodes may still
-    /// have them.
+    /// Whether this node has told its log that the missing records are unavailable for now. That happens when every
+    /// node that may still have them is unreachable.
     var isUnavailable = false
 
-    /// A range of missing records, and the nodes that have answered that they do not have these records.
+    /// A range of missing records. `refused` lists the nodes that were asked for these records but do not have them.
     struct Piece: Equatable {
         var range: ClosedRange<UInt64>
         var refused: [NodeID] = []

@@ -1,6 +1,6 @@
 import Model
 
-/// Recovers records that this node's log has lost to damage.
+/// Recovers records from peers after damage to this node's log has destroyed the local copies.
 ///
 /// Each peer is asked for one range at a time. A request ends when all its records have arrived, or when every node
 /// that may have them has answered. Recovered records go directly to the log. They bypass the sequencer, which has seen
@@ -9,8 +9,8 @@ package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// For each peer, the range of records that it was asked for. `at` is the time of the last progress: either the
-    /// request was sent, or the peer delivered a missing record.
+    /// For each peer, the range of records that this node has asked it for. `at` is when the request was sent, or when
+    /// the peer last delivered a missing record.
     private var asked: [NodeID: (run: AbsentRange, at: MonotonicTime)] = [:]
 
     package init() {}
@@ -21,7 +21,7 @@ package struct RepairRequests {
     /// Whether no range is being requested.
     package var isEmpty: Bool { requests.isEmpty }
 
-    /// Requests ranges. If a range was requested before, the request starts again.
+    /// Adds a request for each range of lost records. A range that was already requested starts over.
     package mutating func add(_ runs: [AbsentRange], at now: MonotonicTime) {
         for run in runs {
             requests.removeAll { $0.run == run }
@@ -29,7 +29,7 @@ package struct RepairRequests {
         }
     }
 
-    /// Keeps a record for the log if it was missing.
+    /// If `record` is one of the missing records, stores it until ``takeRecovered()`` hands it over for the log.
     ///
     /// - Returns: whether it was missing.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
@@ -66,8 +66,8 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Ends a request once every node that may have its records has answered. Reports a request as unavailable if it is
-    /// waiting only for unreachable nodes.
+    /// Ends each request that needs no more answers, because every node that may have the missing records has answered.
+    /// If a request is waiting only for unreachable nodes, keeps it open and reports it as unavailable.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
@@ -94,7 +94,8 @@ package struct RepairRequests {
         return outcomes
     }
 
-    /// Ends the request to a peer that is unreachable or has sent nothing for `timeout`.
+    /// Stops waiting for an answer from `peer` if the peer is unreachable or has delivered no missing record for
+    /// `timeout`.
     package mutating func expire(_ peer: NodeID, isReachable: Bool, timeout: Duration, at now: MonotonicTime) {
         if let last = asked[peer], now - last.at >= timeout || !isReachable { asked[peer] = nil }
     }

@@ -1,8 +1,8 @@
 import Model
 
 /// Finds which of this node's records are on enough nodes to count as `replicated`. A record must be synced on a
-/// majority of the configured replicas, for example on 3 of 5. If the cluster has fewer members than replicas, a
-/// majority of the members is enough.
+/// majority of the configured replicas, for example on 3 of 5. If the cluster has fewer members than the configured
+/// number of replicas, a majority of the members is enough.
 package struct ReplicatedCount {
     private let replicas: Int
     private let minimumMembers: Int
@@ -38,7 +38,8 @@ package struct ReplicatedCount {
         let peersNeeded = min(replicas, max(members, minimumMembers)) / 2
         var through = own
         if peersNeeded > 0 {
-            // Find the highest number that enough peers have reached. There are few peers, and sorting would allocate.
+            // Find the highest sequence number that at least `peersNeeded` peers have synced. The nested loop avoids
+            // the allocation that sorting would need, and it is cheap because there are few peers.
             let counted = removed.isEmpty ? peers : peers.filter { !removed.contains($0.node) }
             var reached = self.through
             for peer in counted where peer.through > reached {

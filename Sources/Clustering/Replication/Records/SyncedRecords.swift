@@ -13,8 +13,8 @@ package struct SyncedRecords {
     /// Ranges of records that no longer exist and must be skipped. `vector` advances past a range once the log is
     /// synced up to the `sequence` of that range.
     private var absent: [(sequence: UInt64, run: AbsentRange)] = []
-    /// Used to detect a stalled disk: the time when the last sync finished. If the disk was idle, this is the time when
-    /// new records arrived.
+    /// When the disk last made progress. Used to detect a stalled disk. Also reset when records arrive at an idle disk,
+    /// so that idle time does not count as a stall.
     private var lastSync = MonotonicTime.zero
 
     /// Initializes the state from the contents of the log at startup.

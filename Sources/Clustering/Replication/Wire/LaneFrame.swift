@@ -20,7 +20,7 @@ package struct LaneFrame: Sendable {
     package var sequence: UInt64
     /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
     package var received: UInt64
-    /// The number of the last frame from the other node that is durable here: all of its records are synced to disk.
+    /// Acknowledges syncing: the number of the last frame from the other node whose records are all synced to disk.
     package var durable: UInt64
     /// Flow control: how many more bytes the other node may send. The count starts after the frame whose number is in
     /// `received`.
@@ -39,8 +39,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. If so, the receiver need not acknowledge the frame when
-    /// it arrives, because it will soon acknowledge that the frame is synced.
+    /// Whether the frame contains only messages of disk topics. If so, the receiver can delay its acknowledgement, and
+    /// report the frame's arrival and its sync together.
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {

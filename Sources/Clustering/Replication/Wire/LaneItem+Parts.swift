@@ -5,13 +5,14 @@ import Model
 extension LaneItem {
     /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
-    /// The approximate size of one part in bytes, for lists of synced positions and of subscriber counts. The size is
-    /// large so that these lists are rarely split, because a peer stores only the last part of the positions. An older
-    /// build also stores only the last part of the counts.
+    /// The approximate size of one part in bytes, for lists of synced positions and of subscriber counts.
+    ///
+    /// The size is large so that these lists are rarely split. If the positions are split, a peer keeps only the last
+    /// part. A peer with an older build does the same with the counts.
     static let wholeBytes = 1_024 * 1_024
 
-    /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
-    /// is 0, they replace everything.
+    /// The items that update the peer's copy of this node's interest (its subscribed filters) from version `base` to
+    /// `version`. If `base` is 0, the items replace the whole copy.
     ///
     /// A long list of changes is split into parts, and only the last part contains the new version. So the peer
     /// confirms the version only after all parts have arrived.
@@ -67,8 +68,8 @@ extension LaneItem {
         }
     }
 
-    /// Splits elements into parts of at most `limit` bytes and ``maximumEntries`` elements. Each part has at least one
-    /// element, even if it exceeds `limit`. If there are no elements, returns one empty part.
+    /// Splits elements into parts of at most `limit` bytes and ``maximumEntries`` elements. An element that is larger
+    /// than `limit` gets a part of its own. If there are no elements, returns one empty part.
     static func parts<Element>(
         _ elements: some Sequence<Element>, of limit: Int, size: (Element) -> Int
     ) -> [[Element]] {

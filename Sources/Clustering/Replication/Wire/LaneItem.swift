@@ -18,21 +18,22 @@ package enum LaneItem: Sendable {
     case pull(Origin, after: [UInt64])
     /// Ends the answer to a `pull` request. If the receiver still lacks records, it asks again.
     case pulled(Origin)
-    /// A heartbeat. It tells the receiver what the sending node has:
+    /// A heartbeat. It tells the receiver what the sender has:
     ///
-    /// - `digest` is a hash of the synced positions of all processes that do not push their records to the sending
-    ///   node.
-    /// - `interest` is the version of the receiver's subscribed filters that the sending node has.
-    /// - `presence` is the version of the receiver's presence set that the sending node has.
+    /// - `digest` is a hash of the sender's synced positions. It leaves out records whose writer is still pushing to
+    ///   the sender.
+    /// - `interest` is the version of the sender's copy of the receiver's subscribed filters.
+    /// - `presence` is the version of the sender's copy of the receiver's presence set.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
-    /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
-    /// is 0, they replace everything.
+    /// Updates the receiver's copy of the sender's interest (its subscribed filters) from version `base` to `version`.
+    /// If `base` is 0, the item replaces the whole copy.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
     /// Confirms that the sender has this version of the receiver's subscribed filters. Contains the high watermarks
     /// (last offsets) of the memory topics that the sender now starts to forward.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A long list
-    /// is split into several items, and an entry with a count of 0 marks an item as a continuation.
+    /// is split into several items. Every item after the first has one extra entry with a count of 0, which tells the
+    /// receiver that the list continues.
     case subscribers([TopicName: UInt64])
     /// The last offsets in the sender's memory topics. Each message up to these offsets has either been sent, or can be
     /// requested from the sender's ring buffers.
@@ -56,8 +57,8 @@ package enum LaneItem: Sendable {
     case repaired(AbsentRange)
     /// The time on the sender's clock.
     case clock(WallTime)
-    /// The last item of a frame, if no publisher is waiting for the frame's records. The receiver may then sync these
-    /// records later, together with other records.
+    /// Tells the receiver that no publisher is waiting for the records in this frame, so their sync can be delayed and
+    /// combined with a later sync. Always the last item of its frame.
     case deferSync
 }
 
