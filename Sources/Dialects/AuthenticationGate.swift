@@ -11,7 +11,8 @@ package struct AuthenticationGate: Sendable {
     package static let messageLimit = 20_480
     /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
-    /// A shorter message counts as this many bytes towards ``totalLimit``, because even an empty message needs a reply.
+    /// The minimum number of bytes that each message counts towards ``totalLimit``. Even an empty message has a cost,
+    /// because it needs a reply.
     package static let minimumMessageCost = 64
     /// A gate that lets all messages pass. It is for protocols that check authentication themselves. The size limits
     /// still apply.
@@ -30,11 +31,11 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Checks a message from a client that has not authenticated. Returns nil if the message is allowed. Otherwise
-    /// returns a request that sends the refusal to the client.
+    /// Checks a message from a client that has not authenticated. If the message is not allowed, returns a request that
+    /// makes the broker reply with `authenticationRequired`. Otherwise returns nil.
     ///
-    /// Also returns nil if the message has no valid envelope. The protocol handler then refuses that message in the
-    /// protocol's own format.
+    /// Also returns nil if the message is not a JSON object with a message type. The protocol handler then refuses that
+    /// message in the protocol's own format.
     func refusal(of text: [UInt8]) -> Request? {
         guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
             let type = fields[0]?.string,

@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-// The length of a list from a client is checked before its elements are parsed, and duplicates are found by hashing.
-// This keeps the cost of a message linear in its length.
+// These helpers parse lists that clients send. They check a list's length before they parse its elements, and they find
+// duplicates by hashing. This keeps the cost of a message linear in its length.
 
 extension JSONView {
     /// Returns the array's values. Throws if there are more than `limit`.

@@ -1,18 +1,19 @@
 import Broker
 import Model
 
-/// The protocol handler of one client connection. The handler is also called a conversation. Its inputs are the
-/// client's messages, and the replies and notices of the broker. It turns each input into steps that the connection
-/// carries out. It is used only on the connection's event loop.
+/// The protocol handler of one client connection, also called a conversation.
 ///
-/// Most protocols translate one to one (a message to requests, a reply to text) and conform to ``TranslatingDialect``.
+/// The handler receives the client's messages, and the broker's replies and notices. It turns each of them into steps
+/// that the connection carries out. The handler is used only on the connection's event loop.
+///
+/// Most protocols simply translate each client message to requests, and each reply to text. They conform to
+/// ``TranslatingDialect``.
 package protocol Dialect: AnyObject {
     /// The protocol's name in lists of connections and in traces.
     static var name: String { get }
 
-    /// How this conversation encodes events. Conversations with equal encodings receive the same bytes, which are
-    /// encoded once. This encoding does not apply to branches (additional sessions on the connection), which each have
-    /// a ``BranchForm``.
+    /// How this conversation encodes events. A message is encoded only once for all conversations that have the same
+    /// encoding. Branches (additional sessions on the connection) use their own ``BranchForm`` instead.
     var encoding: EventEncoding { get }
 
     /// The messages that a client may send before it authenticates, if its upgrade request had no token. `nil` if the
@@ -29,12 +30,12 @@ package protocol Dialect: AnyObject {
     /// - Parameter verdict: the result of checking the upgrade request's token, cookie and origin.
     func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal>
 
-    /// Translates the WebSocket close code with which the node ends the connection, such as 1012 when the node is
-    /// drained.
+    /// Translates the node's WebSocket close code to the code that this protocol's clients expect. For example, the
+    /// node closes connections with 1012 when it is drained, and Centrifugo's protocol uses 3001 for that.
     func closeCode(for code: UInt16, reason: String) -> UInt16
 
-    /// Requests that the conversation makes automatically once the client is authenticated, such as an endpoint's
-    /// implicit subscription.
+    /// Returns the requests to run automatically once the client is authenticated. For example, some endpoints
+    /// subscribe the client without being asked.
     func initialRequests() -> [Request]
 
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
@@ -43,8 +44,8 @@ package protocol Dialect: AnyObject {
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
     /// If true, notices about lost messages and ended subscriptions reach the handler at once, ahead of any events that
-    /// are queued for a slow client. Otherwise such a notice could arrive after the client has subscribed again, and
-    /// the handler would apply it to the new subscription.
+    /// are queued for a slow client. This matters because the client may subscribe again in the meantime. The handler
+    /// would then wrongly apply a delayed notice to the new subscription.
     var tracksSubscriptions: Bool { get }
 
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
@@ -59,8 +60,8 @@ package protocol Dialect: AnyObject {
     /// closed (1003).
     func steps(forBinary bytes: [UInt8]) -> [DialectStep]?
 
-    /// Returns the steps for a reply. The request came from the connection or from one of its branches (additional
-    /// sessions).
+    /// Returns the steps for the broker's reply to a request. The request may have run in the connection's own session
+    /// or in a branch (an additional session).
     func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep]
 
     /// Returns the steps for a notice. A notice is a message from the broker that does not answer a request.
@@ -70,11 +71,11 @@ package protocol Dialect: AnyObject {
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
     /// If the notice delivers a message, returns the event for the client, split into ``EventParts``. The caller must
-    /// then send the event, and must not pass the notice to ``steps(for:on:)`` too. If the result is nil, the call has
-    /// changed nothing.
+    /// then send the event, and must not also pass the notice to ``steps(for:on:)``. If the result is nil, the
+    /// handler's state is unchanged.
     ///
-    /// The default implementation returns parts only for ``Notice/event(_:)``. Their body is the message in
-    /// ``encoding``, the same bytes that the broker's fan-out sends.
+    /// The default implementation handles only ``Notice/event(_:)``. It encodes the body with ``encoding``, so the
+    /// client gets the same bytes as from the broker's fan-out.
     func parts(of notice: Notice) -> EventParts?
 
     /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.
@@ -128,7 +129,8 @@ extension Dialect {
     package func answersInBinary(_ reference: RequestReference) -> Bool { false }
 }
 
-/// A conversation that streams events in one HTTP response. After its request, the client only reads.
+/// A protocol handler that streams events in one HTTP response. The client sends one request, and after that only
+/// reads.
 ///
 /// ``Dialect/encoding`` encodes the body of a message once for all receivers. ``ending(of:)`` adds the part that
 /// differs for each receiver.
@@ -138,8 +140,8 @@ package protocol StreamDialect: Dialect {
     /// The first bytes of the response body.
     var opening: [UInt8] { get }
 
-    /// Returns the bytes that follow the shared body of a message, and records that the client has received the
-    /// message.
+    /// Returns the end of a message's event: the bytes that are specific to this client and follow the shared body.
+    /// Also marks the message as delivered to this client.
     func ending(of item: Sequenced) -> [UInt8]
 
     /// Bytes that clients ignore. They keep an idle connection open, and show whether it still works.
@@ -154,7 +156,8 @@ package protocol StreamDialect: Dialect {
 package struct StreamRequest: Sendable {
     /// Returns the percent-decoded value of a query parameter, or `nil` if it is missing.
     package let query: @Sendable (String) -> String?
-    /// The header `Last-Event-ID`, or the query parameter `lastEventId`, which polyfills of `EventSource` send instead.
+    /// The value of the header `Last-Event-ID` or of the query parameter `lastEventId`. Polyfills of `EventSource` send
+    /// the parameter instead of the header.
     package let lastEventID: String?
     /// When the node received the request.
     package let time: WallTime

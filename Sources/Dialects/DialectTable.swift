@@ -13,7 +13,8 @@ package struct ConversationContext: Sendable {
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
     package var centrifugo: (any CentrifugoAuthority)?
-    /// Whether the web page that opened the connection may act without a token. True for clients that are not browsers.
+    /// Whether the origin of the web page that opened the connection is allowed to use the node without a token. Always
+    /// true for clients that are not browsers.
     package var isOriginAllowed = true
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
@@ -107,8 +108,8 @@ package enum DialectTable {
         }
     }
 
-    /// Whether a connection's first bytes are MQTT, the only protocol that runs directly on TCP. MQTT begins with a
-    /// binary header of two bytes, whereas an HTTP request begins with text.
+    /// Whether a connection's first bytes look like MQTT rather than HTTP. MQTT is the only protocol that clients use
+    /// without HTTP. It begins with a binary header of two bytes, whereas an HTTP request begins with text.
     package static func beginsSocket(_ bytes: UnsafeRawBufferPointer) -> Bool {
         bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
     }
@@ -123,7 +124,8 @@ package enum DialectTable {
     package typealias StreamOpening =
         @Sendable (ConversationContext, StreamRequest) -> Result<any StreamDialect, Refusal>
 
-    /// Returns the function that opens the stream at a `GET` path, or `nil` if the path has no stream.
+    /// Returns the function that opens the event stream for a `GET` request to this path, or `nil` if the path has no
+    /// stream.
     package static func stream(forPath path: String) -> StreamOpening? {
         switch path {
         case "/events": { EventStreamConversation.open($0, $1) }

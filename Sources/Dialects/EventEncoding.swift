@@ -9,8 +9,8 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The hash is computed once and stored, because it is needed often. The encoding is looked up each time a message
-    /// is delivered to a branch (an additional session on a connection).
+    /// The precomputed hash of this encoding. The hash is needed often: the node looks up the encoding each time it
+    /// delivers a message to a branch (an additional session on a connection).
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool

@@ -1,11 +1,12 @@
 import Broker
 import Model
 
-/// The event for a large message, split into a body that receivers share and the bytes that are only for one receiver.
+/// The event for a large message, split into three parts. All receivers share the encoded body. `head` and `tail` are
+/// specific to one receiver.
 ///
 /// The client gets `head`, the encoded body and `tail` as one message.
 package struct EventParts: Sendable {
-    /// Messages with at least this many bytes are large: 4 KiB. Smaller ones are cheaper to copy than to share.
+    /// The size from which a message counts as large: 4 KiB. Smaller messages are cheaper to copy than to share.
     package static let threshold = 4_096
 
     package let item: Sequenced

@@ -1,7 +1,7 @@
 import Model
 
-/// The unique id of a message. It is the same in every protocol. It encodes the origin (the process that wrote the
-/// message) and the timestamp in base64url.
+/// The unique id of a message, which is the same in every protocol. The id is the base64url encoding of the message's
+/// origin (the process that wrote the message) and timestamp.
 package enum MessageIdentifier {
     /// The length of an id in bytes.
     package static let length = 32
@@ -19,7 +19,8 @@ package enum MessageIdentifier {
             origin: Origin(node: NodeID(rawValue: word(0)), epoch: Epoch(rawValue: word(1))))
     }
 
-    /// Returns an id for protocols that need numbers: 1 to 2⁵³ − 1, which every JSON parser can represent.
+    /// Returns a numeric message id, for protocols that need one. It is between 1 and 2⁵³ − 1, so every JSON parser can
+    /// represent it.
     ///
     /// The number is a hash, and is the same on every node. Among a million messages, the probability that any two have
     /// the same number is below 1 in 10,000.

@@ -1,15 +1,16 @@
 import Broker
 
-/// Counts the messages of a client that give the broker no work, such as empty messages, invalid messages and pings.
+/// Counts a client's messages that give the broker no work, such as empty messages, invalid messages and pings.
 ///
-/// These messages can be very short, and most of them need a reply. So the connection counts them in the same way for
-/// all protocols. They count towards the rate limit, and the connection yields to others after a few hundred.
+/// These messages can be very short, but most of them need a reply, so a client could cheaply keep the node busy. In
+/// every protocol, they therefore count towards the rate limit. After a few hundred of them, the connection also yields
+/// to other connections.
 package struct NoOpMessages {
     /// How many of these messages a connection handles before it yields to other connections.
     package static let turnLimit = 256
 
     private var count = 0
-    /// The messages that caused no request, and that ``takeCharges()`` has not returned yet.
+    /// The number of messages that still have to be charged to the rate limit. See ``takeCharges()``.
     private var uncharged = 0
 
     package init() {}
@@ -38,14 +39,14 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts binary input that resulted in these steps. Input without any steps is not counted unless it is empty,
-    /// because it can be a part of a packet. MQTT.js, for example, sends one packet in several messages.
+    /// Counts a binary message that resulted in these steps. A non-empty message without steps is not counted, because
+    /// it may be only part of a packet. MQTT.js, for example, sends one packet in several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }
     }
 
-    /// Returns how many messages the caller must charge to the rate limit. The broker counts only requests, so it has
-    /// not seen these messages.
+    /// Returns how many messages the caller must charge to the rate limit, and resets that number. These messages
+    /// caused no request, so the broker has not charged them itself.
     package mutating func takeCharges() -> Int { exchange(&uncharged, with: 0) }
 
     private mutating func note(_ request: Request) {

@@ -1,6 +1,6 @@
 import Model
 
-/// Converts times to and from ISO 8601. Writes UTC with milliseconds, and reads any offset.
+/// Converts times to and from ISO 8601. The output is in UTC with milliseconds. The input may have any UTC offset.
 package enum Timestamp {
     /// Returns a time as text, such as `2026-11-21T07:09:50.123Z`.
     ///
@@ -12,8 +12,8 @@ package enum Timestamp {
     /// The maximum length of a time as text, in bytes.
     package static let limit = 27
 
-    /// Writes a time to a buffer of at least ``limit`` bytes, and returns how many bytes it wrote. Avoids a `String`
-    /// because every event has a timestamp.
+    /// Writes a time to a buffer of at least ``limit`` bytes, and returns how many bytes it wrote. This runs for every
+    /// event, so it avoids the cost of creating a `String`.
     package static func write(_ time: WallTime, to text: UnsafeMutableBufferPointer<UInt8>) -> Int {
         let milliseconds = min(max(time.milliseconds, first), last)
         let day = milliseconds.flooredQuotient(86_400_000)
@@ -92,7 +92,8 @@ package enum Timestamp {
             return Int64(bytes[position - 1] - 0x30)
         }
 
-        /// The fraction in milliseconds; 0 if there is none.
+        /// Reads the fraction of a second, and returns it in milliseconds: 0 if there is none, and `nil` if it is
+        /// invalid.
         mutating func fraction() -> Int64? {
             guard skip(".") else { return 0 }
             var (value, count): (Int64, Int) = (0, 0)

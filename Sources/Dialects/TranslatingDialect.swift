@@ -9,10 +9,12 @@ package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a binary message, in order. `nil` if the protocol has only text messages.
     func requests(forBinary bytes: [UInt8]) -> [Request]?
 
-    /// Returns the follow-up requests triggered by the reply that was just encoded.
+    /// Returns the follow-up requests to send to the broker, such as a request for the next page of a list. It is
+    /// called after each reply has been encoded.
     func requestsAfterReply() -> [Request]
 
-    /// Returns the text messages that answer a request. The result is empty while the request's batch is incomplete.
+    /// Returns the text messages that answer a request. If the request is part of a batch, the result is empty until
+    /// the whole batch has been answered.
     func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]]
 
     /// Returns the text of a notice, or `nil` if the protocol has no message for it.

@@ -15,7 +15,8 @@ struct CentrifugoChannel {
 
     /// The maximum length of a name in bytes.
     private static let nameLimit = 255
-    /// The text that replaces a leading `$` in a channel's name. With the `$`, the topic would be a system topic.
+    /// The replacement for a leading `$` when a channel name is converted to a topic name. The `$` cannot stay, because
+    /// it marks system topics.
     private static let escapedDollar = "%24"
     /// The header that holds the channel's full name if the topic's name had to be shortened.
     private static let nameHeader = ":name"
@@ -88,10 +89,10 @@ struct CentrifugoChannel {
         return options.contains(client) || isSubscribed && options.contains(subscriber)
     }
 
-    /// Returns the settings for the channel's topic, which is created when the channel is first used.
+    /// Returns the settings for the channel's topic. The topic is created when the channel is first used.
     ///
-    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can deny access to other users.
-    ///   So pass true only if the user's role allows creating topics.
+    /// - Parameter isOwnedByUser: whether the user who first uses the channel becomes the topic's owner. Pass true only
+    ///   if the user's role allows creating topics, because an owner can deny access to other users.
     func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk

@@ -34,7 +34,7 @@ enum CentrifugoQuery {
         return .numberedHistory(NumberedHistory(channel.topic, from: start, limit: limit, isBackward: isReversed))
     }
 
-    /// Converts the broker's reply to the field that holds the result in the reply to the client.
+    /// Converts the broker's reply to the field `history`, `presence` or `presence_stats` of a Centrifugo reply.
     func result(of reply: Reply) throws(CentrifugoError) -> CentrifugoField {
         switch (self, reply) {
         case (.history(_, _, let isReversed), .numbered(let numbered)):
@@ -75,8 +75,8 @@ enum CentrifugoQuery {
     }
 }
 
-/// A client's position in a channel. In Centrifugo's protocol, a position is an offset and an epoch. If a Roost node
-/// issued the epoch, the position corresponds to a ``Bookmark``.
+/// A client's position in a channel. In Centrifugo's protocol, a position is an offset and an epoch. If the epoch comes
+/// from a Roost node, the position can be converted to a ``Bookmark``.
 struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String

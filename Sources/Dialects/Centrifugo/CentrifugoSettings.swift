@@ -35,16 +35,16 @@ package struct CentrifugoSettings: Sendable {
 
     /// The user name under which the server API publishes. This user also owns the topics of channels.
     ///
-    /// If a user's name starts with `$`, the broker detects duplicate messages by the message id alone. Centrifugo's
-    /// `idempotency_key` requires this behavior.
+    /// The leading `$` matters. For such a user, the broker detects duplicates by message id and does not compare their
+    /// content. Centrifugo's `idempotency_key` requires this behavior.
     package static let serverUser = "$centrifugo"
 
     package init() {}
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The topic names that are reserved for the application: those of the channels in named namespaces. Channels
-    /// without a namespace cannot be reserved, because their names look like those of any other topic.
+    /// The topic name prefixes that are reserved for the application, such as `chat:` for the namespace `chat`.
+    /// Channels without a namespace cannot be reserved, because their names look like those of any other topic.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {
@@ -57,8 +57,8 @@ package struct CentrifugoSettings: Sendable {
 /// The options of the channels in one namespace.
 package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
-    /// How much history is kept; nil to keep no history. A ``Retention`` without any limits means that the node's
-    /// default retention applies.
+    /// How much history is kept; nil to keep no history. If the ``Retention`` sets no limits, the node's default
+    /// retention applies.
     package var history: Retention?
     /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
     package var recoversNewestOnly = false

@@ -35,8 +35,8 @@ struct CentrifugoToken {
     }
 }
 
-/// The settings that the application chooses when it authorizes a subscription or a connection. They come from a token
-/// or from the server API.
+/// The settings that the application chooses when it authorizes a subscription or a connection. The application passes
+/// them in a token or in a server API call.
 struct CentrifugoGrant {
     /// Information about this client that other clients can see.
     var info: CentrifugoData?

@@ -1,10 +1,10 @@
 import Broker
 
-/// A test endpoint for conformance suites that echoes every message.
+/// A test endpoint that echoes every message. Conformance suites use it.
 ///
-/// Each message takes the same path as a normal request. It goes to the broker as a `ping` whose request id holds the
-/// whole message. The reply returns that id, which the conversation sends to the client. Echoes keep their order and
-/// their type (text or binary).
+/// Each message takes the same path as a normal request. The handler sends the broker a `ping`, and uses the whole
+/// message as the request id. The broker's reply contains that id, and the handler sends it back to the client. Echoes
+/// keep their order and their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
     package static let name = "Echo"
 

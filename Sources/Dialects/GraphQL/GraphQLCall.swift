@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// One request of GraphQL over HTTP (draft of May 2023). It is executed in rounds: the call returns commands, the
-/// broker answers them, and so on until the response is complete.
+/// One request of GraphQL over HTTP (draft of May 2023). It is executed in rounds until the response is complete. In
+/// each round, ``advance()`` returns commands, and the broker answers them.
 package struct GraphQLCall: Sendable {
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []
@@ -78,7 +78,8 @@ package struct GraphQLCall: Sendable {
         }
     }
 
-    /// Adds the replies to the commands, in the same order. Missing replies become errors.
+    /// Stores the broker's replies, which must be in the same order as the commands. A command without a reply gets an
+    /// error.
     package mutating func addReplies(_ replies: [Reply]) {
         for (index, command) in pending.enumerated() {
             let reply = index < replies.count ? replies[index] : .refused(.internal("the broker sent no reply"))

@@ -24,7 +24,8 @@ package final class GraphQLConversation: Dialect {
     /// The size limit of an operation's id in bytes.
     static let idLimit = 256
 
-    /// The main session receives no events, because each subscription has its own session (a branch).
+    /// `.none`, because the connection's main session receives no events. Each subscription receives its events in a
+    /// separate session (a branch).
     package let encoding = EventEncoding.none
 
     private let context: ConversationContext
@@ -47,9 +48,9 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// Lets every message type pass before authentication. This class checks the messages itself, because the
-    /// subprotocol defines its own close codes for messages sent before `connection_ack`. No document is parsed until
-    /// the server has sent `connection_ack`.
+    /// A gate that lets every message type through, even before authentication. This class rejects early messages
+    /// itself, because the subprotocol defines its own close codes for messages sent before `connection_ack`. No
+    /// GraphQL document is parsed until the server has sent `connection_ack`.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 
@@ -212,8 +213,8 @@ package final class GraphQLConversation: Dialect {
         return [.send(operation.notice("subscribed") { GraphQLMessage.cursors(cursors, to: &$0) })]
     }
 
-    /// Returns the steps for a reply to a presence subscription. Once the subscription is active, requests the current
-    /// topic members.
+    /// Handles the broker's reply for a presence subscription. If the reply confirms the subscription, asks the broker
+    /// for the topic's current members. If the reply lists the members, sends them to the client.
     ///
     /// Returns `nil` for other subscriptions.
     private func presenceSteps(_ reply: Reply, _ id: String) -> [DialectStep]? {

@@ -1,7 +1,7 @@
 /// Parses, validates and executes a GraphQL document, for fuzzers and property tests.
 ///
-/// Invalid documents are fine, but nothing may crash, and the execution must terminate.
-/// - Returns: whether the bytes are a valid document within the limits.
+/// The document may be invalid. For any input, this function must finish without crashing.
+/// - Returns: whether the bytes are a valid query or mutation within the limits.
 @discardableResult
 package func fuzzGraphQL(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard let text = String(validating: bytes, as: UTF8.self) else { return false }

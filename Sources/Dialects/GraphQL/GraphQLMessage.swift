@@ -3,7 +3,7 @@ import Model
 
 /// A client's message in `graphql-transport-ws`. Also encodes the server's messages.
 enum GraphQLMessage {
-    /// `token` comes from `authorization`; `nil` for none.
+    /// `connection_init`. `token` is the payload's `authorization` field; `nil` if there is none.
     case initialise(token: String?)
     /// The payload as JSON, which the pong echoes.
     case ping([UInt8]?)
@@ -113,7 +113,7 @@ enum GraphQLMessage {
 
     static func next(_ id: String, _ result: [UInt8]) -> [UInt8] { nextHead(id) + result + Array("}".utf8) }
 
-    /// Returns the bytes before the result in a `next` message.
+    /// Returns the start of a `next` message, up to and including `"payload":`.
     static func nextHead(_ id: String) -> [UInt8] {
         var writer = JSONWriter()
         writer.string(id)

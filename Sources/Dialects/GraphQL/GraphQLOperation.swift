@@ -5,8 +5,8 @@ import Model
 /// One operation of a conversation, from `subscribe` to `complete`.
 struct GraphQLOperation {
     let id: String
-    /// The operation's number within the connection. A subscription runs in its own session (a branch), which has the
-    /// same number.
+    /// The operation's number within the connection. For a subscription, this is also the id of the session (the
+    /// branch) in which the subscription runs.
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?
@@ -60,8 +60,8 @@ struct GraphQLOperation {
 
     // MARK: Queries and mutations
 
-    /// Executes as much of the operation as the broker's replies so far allow. If more commands are needed, their
-    /// replies are later identified by each command's index in the result.
+    /// Executes as much of the operation as the broker's replies so far allow. If the result lists more commands to
+    /// run, pass each reply to ``answer(_:_:)`` together with the command's index in that list.
     mutating func advance() -> GraphQLExecution.Outcome {
         let outcome = execution.advance()
         if case .needs(let pending) = outcome { (self.pending, waiting) = (pending, pending.count) }
@@ -78,7 +78,8 @@ struct GraphQLOperation {
 
     // MARK: Subscriptions
 
-    /// How the subscription's events are encoded. Subscriptions with the same document and variables share the result.
+    /// How the subscription's events are encoded. An event is encoded only once for all subscriptions that have the
+    /// same document and variables.
     var form: BranchForm {
         let plan = plan
         return BranchForm(
@@ -119,7 +120,8 @@ struct GraphQLOperation {
         return GraphQLMessage.nextWithoutEvent(id, responseKey, errors: [error]) { _ in }
     }
 
-    /// Encodes a message without an event. `extensions` has one field, which `body` writes.
+    /// Encodes a `next` message that carries a notice instead of an event. The notice is the field `name` in
+    /// `extensions`, and `body` writes its value.
     func notice(_ name: StaticString, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         GraphQLMessage.nextWithoutEvent(id, responseKey, errors: []) { writer in
             writer.key("extensions")
@@ -132,7 +134,7 @@ struct GraphQLOperation {
 }
 
 extension GraphQLPlan {
-    /// The only field of a subscription.
+    /// The subscription's root field. A subscription has exactly one.
     var subscriptionField: GraphQLDocument.Field? {
         collection.groups(of: [operation.selections], on: "Subscription").first?.first
     }

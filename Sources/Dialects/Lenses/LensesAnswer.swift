@@ -135,7 +135,7 @@ struct LensesAnswer {
         for index in shown {
             let (column, value) = (columns[index], row.values[index])
             if column.role == .message {
-                // The row comes from a join that found no message for this column.
+                // The column is null if a join found no matching message for this row.
                 if value == .null { continue }
                 if case .json(let bytes) = value, bytes.count <= room, let view = try? JSONView(parsing: bytes),
                     view.kind == .object
@@ -154,14 +154,15 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// The maximum total size of the messages whose fields are merged into one row's `value`: 2 MiB. A message that no
-    /// longer fits within this limit is written as a nested object instead. Merging has to make all field names unique,
-    /// which would block the event loop for large messages.
+    /// The maximum total size of the messages that are flattened into one row's `value`: 2 MiB. Flattening copies a
+    /// message's fields into `value` and makes their names unique, which would block the event loop for large messages.
+    /// A message that would exceed the limit is written as a nested object instead.
     private static let flattenedByteLimit = 2 << 20
 
-    /// Returns the name, with a number appended if another column already has it.
+    /// Returns `name`, or a numbered name such as `name_1` if `name` is already in use.
     ///
-    /// Compares bytes. This runs for each field of each row, and hashing a `String` full of combining marks is slow.
+    /// Names are compared as bytes, because this function runs for each field of each row, and hashing a `String` full
+    /// of combining marks is slow.
     ///
     /// - Parameter names: maps each name used so far to the last number that was appended to it. Remembering the number
     ///   keeps the search short if a message has thousands of fields with the same name.

@@ -26,7 +26,8 @@ package final class LensesConversation: TranslatingDialect {
     package let encoding = EventEncoding.none
     private var hasQuery = false
     private var answer: LensesAnswer?
-    /// The topic after which the next page of `SHOW TABLES` starts; `nil` if there are no more pages.
+    /// The last topic that `SHOW TABLES` has listed so far. The next page starts after it. `nil` if there are no more
+    /// pages.
     private var lastTable: TopicName?
     private var tableCount: Int64 = 0
 

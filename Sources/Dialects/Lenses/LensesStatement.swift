@@ -36,7 +36,7 @@ enum LensesStatement: Equatable {
     /// How many of the newest messages `DESCRIBE TABLE` reads to find a topic's fields.
     static let described = 1_000
 
-    /// Returns a query for the fields of a topic and their types, in the format of `DESCRIBE TABLE`.
+    /// Returns the SQL query that implements `DESCRIBE TABLE`. The query lists a topic's fields and their types.
     static func description(of table: String) -> String {
         let types = """
             coalesce(group_concat(DISTINCT CASE j.type WHEN 'true' THEN 'boolean' WHEN 'false' THEN 'boolean' \

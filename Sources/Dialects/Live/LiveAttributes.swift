@@ -2,7 +2,8 @@ import Broker
 import JSON
 import Model
 
-/// Reads attributes by name and type. An error message states which value was found and which values are allowed.
+/// Reads the attributes of a request by name and type. If an attribute is invalid, the error states which value was
+/// found and which values are allowed.
 struct LiveAttributes {
     let view: JSONView
 
@@ -53,8 +54,8 @@ struct LiveAttributes {
         return time
     }
 
-    /// Returns the names in `topicName` or its aliases `topic` and `name`: `"a"`, `"a,b,c"` or `["a", "b"]`. Throws if
-    /// there are more than `limit`.
+    /// Returns the topic names in the attribute `topicName`, or in its alias `topic` or `name`. The value can be `"a"`,
+    /// `"a,b,c"` or `["a", "b"]`. Throws if there are more than `limit` names.
     func topicTexts(upTo limit: Int = Self.topicLimit) throws(Refusal) -> [String] {
         let fields = try LiveFields(view, "topicName", "topic", "name")
         if let text = Self.singleTopic(fields[0], fields[1], fields[2]) { return [text] }

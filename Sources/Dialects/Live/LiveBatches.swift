@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// The batches of one connection that still wait for responses.
+/// Tracks the batches of one connection in which some requests are still unanswered.
 struct LiveBatches {
     /// The maximum number of requests in a batch.
     static let limit = 1_000
@@ -43,7 +43,8 @@ struct LiveBatches {
         return items
     }
 
-    /// Registers a batch. Returns a number for each request, which identifies its responses.
+    /// Registers a batch, and returns one number for each request in it. The caller later passes that number to
+    /// ``addResponse(_:to:)``.
     ///
     /// - Parameter replies: how many replies each request gets.
     mutating func register(_ reference: RequestReference, replies: [Int]) throws(Refusal) -> [UInt32] {

@@ -196,8 +196,8 @@ package enum LiveCommands {
         }
     }
 
-    /// Parses the message id in the attribute `before`. Returns the timestamp and the origin (the writing process) that
-    /// the id contains.
+    /// Parses the message id in the attribute `before`. An id encodes the message's timestamp and origin (the process
+    /// that wrote the message). Returns both.
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(

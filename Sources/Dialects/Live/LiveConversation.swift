@@ -38,8 +38,8 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // The only part of the context that this object keeps. Dropping the rest saves memory for every connection,
-    // including idle connections.
+    // `node` is the only part of the `ConversationContext` that this object keeps. Not keeping the whole context saves
+    // memory for every connection, even an idle one.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -72,7 +72,8 @@ package final class LiveConversation: TranslatingDialect {
     }
 
     package func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]] {
-        // Replies never use the `compact` encoding. It omits message ids, which clients need to page through history.
+        // Replies never use the `compact` encoding, because `compact` omits message ids. Clients need these ids to page
+        // through history.
         let text = LiveReplies.text(reply, to: reference, variant == .compact ? .plain : variant)
         guard let number = reference.batch, reply.isLast else { return [text] }
         return batches.addResponse(text, to: number).map { [$0] } ?? []
@@ -122,7 +123,8 @@ package final class LiveConversation: TranslatingDialect {
 }
 
 extension Command {
-    /// A copy of this command that is always answered. For a publish, `ack: none` becomes `accepted`.
+    /// This command, changed if necessary so that the broker always answers it: in a publish, `ack: none` becomes `ack:
+    /// accepted`.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

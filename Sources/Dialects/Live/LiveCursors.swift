@@ -7,8 +7,8 @@ enum LiveCursors {
     /// Parses `since`: `"beginning"`, a cursor (an object or compact text), `{"last": n}`, `{"time": iso}`, or an
     /// object with a cursor for each topic.
     ///
-    /// An object whose values are numbers is a single cursor. An object whose values are cursors has one cursor for
-    /// each topic.
+    /// An object's values show which form it is. `{partition: offset, …}` is a single cursor, and `{topic: cursor, …}`
+    /// has one cursor for each topic.
     static func since(_ attributes: LiveAttributes) throws(Refusal) -> Command.Since? {
         guard let value = try attributes.value("since") else { return nil }
         return try since(value)

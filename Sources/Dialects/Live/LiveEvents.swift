@@ -11,8 +11,8 @@ enum LiveEvents {
         return writer.bytes
     }
 
-    /// Splits an event into the fields that all receivers get, and those that `more` writes. `more` must write at least
-    /// one field.
+    /// Encodes an event in two parts: a body that all receivers share, and a tail with extra fields for one receiver.
+    /// `more` writes the extra fields, and must write at least one.
     static func parts(
         _ item: Sequenced, _ variant: LiveConversation.Variant, more: (inout JSONWriter) -> Void
     ) -> EventParts {

@@ -27,8 +27,8 @@ enum LiveGroups {
         guard let text = try attributes.string("ackId") else {
             throw .invalidMessage("\"ackId\" is missing; it must be the \"ackId\" of the event to acknowledge")
         }
-        // An invalid id becomes 0, which is refused like an id that was already acknowledged. A client therefore learns
-        // nothing by guessing ids.
+        // Treat a malformed id as 0. The broker refuses 0 with the same error as an id that was already acknowledged,
+        // so a client learns nothing by guessing ids.
         return .acknowledge(UInt64(text, radix: 36) ?? 0)
     }
 

@@ -45,8 +45,8 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns the reference that identifies a command's reply. If a publish or a consumer's acknowledgement has no
-    /// `id`, the client gets a reply only if the command is refused.
+    /// Returns the reference that matches the broker's reply to this request. A client may omit `id` from a publish or
+    /// from a consumer's acknowledgement. The client then gets a reply only if the command is refused.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

@@ -9,12 +9,12 @@ package final class MQTTConversation: Dialect {
     package static let name = "MQTT"
 
     static let subprotocols = ["mqtt", "mqttv3.1"]
-    /// The node stops reading from a client while more than this many bytes of its input are buffered. Input is
-    /// buffered while an earlier packet waits for its answer.
+    /// The node stops reading from a client while more than this many bytes of the client's input are buffered. Input
+    /// builds up when later packets must wait for the answer to an earlier packet.
     private static let pauseThreshold = 16_384
-    /// The node closes the connection if the buffered input is larger than this many packets of the maximum size. The
-    /// buffer can grow even after the node has stopped reading, because WebSocket messages that were already read may
-    /// still have to be decompressed.
+    /// The hard limit on buffered input, as a multiple of the maximum packet size. Above it, the node closes the
+    /// connection. Pausing reads is not enough: WebSocket messages that were read before the pause may still be
+    /// decompressed and added to the buffer.
     private static let backlogPackets = 8
     /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
     /// far more packets.
@@ -29,8 +29,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the timer is currently used for a short pause, which lets the event loop serve other connections. If
-    /// false, the timer is used for the keep-alive.
+    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The connection has
+    /// one timer: it ends the pause if this is true, and checks the keep-alive otherwise.
     private var isYielding = false
 
     private enum Stage {
@@ -215,8 +215,8 @@ package final class MQTTConversation: Dialect {
         guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(context)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected
-        // Some clients ignore the property Server Keep Alive. So the node enforces the keep-alive from the client's
-        // CONNECT, and not the value that the node asked for.
+        // Enforce the keep-alive that the client sent in CONNECT. The node may have asked for a shorter one with the
+        // property Server Keep Alive, but some clients ignore that property.
         keepAlive = MQTTKeepAlive(seconds: handshake.connect.keepAlive)
         if let keepAlive { turn.perform(.wake(after: keepAlive.tick)) }
     }

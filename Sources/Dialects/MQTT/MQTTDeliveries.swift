@@ -9,8 +9,8 @@ struct MQTTDeliveries {
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// For each delivery, the type of packet that the client must send next. The dictionary stays small, because a
-    /// client may have only a limited number of unacknowledged deliveries.
+    /// For each unacknowledged delivery, the type of packet that the node expects next from the client. The dictionary
+    /// stays small, because a client may have only a limited number of such deliveries.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
@@ -62,7 +62,7 @@ struct MQTTDeliveries {
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the broker refuses a client's PUBREC. If the node does not know the packet id, it sends PUBREL
+    /// Called when the broker refuses to record a client's PUBREC. If no delivery has this packet id, sends PUBREL
     /// anyway, so that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }

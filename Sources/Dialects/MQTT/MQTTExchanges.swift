@@ -1,10 +1,10 @@
 import Model
 
-/// The QoS 2 messages that a client has sent and not released yet (§4.3.3). Each of them is an *exchange*.
+/// The QoS 2 messages that a client has sent but not yet released with PUBREL (§4.3.3). Each of them is an *exchange*.
 ///
 /// In a persistent session, the node replicates the list of exchanges before it publishes a message. If the client
-/// sends the message again, any node can therefore give it the same message id as the first time. The broker then
-/// discards the message as a duplicate.
+/// later resends the message, even to another node, that node finds it in the list and reuses the original message id.
+/// The broker then discards the resent message as a duplicate.
 struct MQTTExchanges {
     /// The maximum number of unreleased QoS 2 messages in a persistent session. The limit makes sure that their encoded
     /// list fits into the stored state of the session.
@@ -52,7 +52,8 @@ struct MQTTExchanges {
         return writer.bytes
     }
 
-    /// Registers a PUBLISH. Returns the id under which to publish the message; nil if it is a known duplicate.
+    /// Registers a QoS 2 PUBLISH by its packet id. Returns the message id to publish it with, or nil if the packet is a
+    /// known duplicate.
     mutating func register(_ id: UInt16, limit: Int) throws(MQTTFailure) -> String? {
         let known = open[id]
         if let known, known.stage != .interrupted { return nil }

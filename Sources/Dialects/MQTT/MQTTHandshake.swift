@@ -13,9 +13,9 @@ package struct MQTTSettings: Sendable {
 
     package init() {}
 
-    /// The settings for topics that MQTT clients create. By default, these topics keep messages only for
-    /// ``sessionExpiry``. Older messages are of no use: MQTT clients cannot read history, and no offline session is
-    /// kept longer.
+    /// The default settings for a topic that an MQTT client creates. Such a topic keeps messages only for
+    /// ``sessionExpiry``. Older messages are of no use: MQTT clients cannot read history, and an offline client's
+    /// session expires within that time.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
@@ -68,8 +68,8 @@ final class MQTTHandshake {
 
     private var clientID: String { connect.clientID.isEmpty ? connectionName : connect.clientID }
 
-    /// Checks the password, which may be a token. If CONNECT has no password, the connection keeps its current
-    /// principal.
+    /// Authenticates the client with the password in CONNECT. The password may be a token. If CONNECT has no password,
+    /// the connection keeps its current principal.
     func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard let bytes = connect.password, !bytes.isEmpty else { return try openConsumer(&turn) }
         let password = String(decoding: bytes, as: UTF8.self)

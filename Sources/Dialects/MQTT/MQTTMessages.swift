@@ -8,16 +8,16 @@ enum MQTTHeader {
     static let qos = ":mqtt-qos"
     /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
     static let properties = ":mqtt-properties"
-    /// This prefix is added to a user property's name if that name is reserved as a header name.
+    /// The prefix for user properties whose names start with `:`. Such names are reserved for internal headers.
     static let userPrefix = ":mqtt-user"
-    /// The full name of a topic whose name was shortened.
+    /// The original MQTT topic name. A message has this header only if the name was too long and had to be shortened.
     static let name = ":name"
 }
 
 extension Command.Publish {
-    /// Translates a client's message or will.
+    /// Converts a client's PUBLISH or will message to a publish command for the broker.
     ///
-    /// - Parameter topic: the topic that the packet's name translates to, if the caller knows it already.
+    /// - Parameter topic: the broker's name for the packet's topic. If it is nil, the name is derived from the packet.
     init(_ packet: MQTTPacket.Publish, to topic: TopicName? = nil, _ settings: MQTTSettings) throws(Refusal) {
         let name: TopicName
         do { name = if let topic { topic } else { try TopicName(escaping: packet.topic) } } catch {

@@ -6,9 +6,8 @@ import Model
 struct MQTTPublisher {
     /// The Receive Maximum that the node announces.
     ///
-    /// Many clients ignore this value. So the node does not disconnect a client that has this many unanswered packets.
-    /// Instead, it stops reading from that client. Unreleased QoS 2 messages are an exception: a client that has too
-    /// many of them is disconnected.
+    /// Many clients ignore this value. So when a client has this many unanswered packets, the node only stops reading
+    /// from it. The node disconnects a client only if the client has too many unreleased QoS 2 messages.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
@@ -19,7 +18,8 @@ struct MQTTPublisher {
     private static let heldByteLimit = 1 << 20
 
     private let settings: MQTTSettings
-    /// The name behind each alias, and its topic. The topic is stored because escaping a long name is expensive.
+    /// For each alias, the MQTT topic name and the broker's escaped form of that name. The escaped form is cached,
+    /// because escaping a long name is expensive.
     private var aliases: [UInt32: (name: String, topic: TopicName?)] = [:]
     private var exchanges: MQTTExchanges
     /// The progress of saving the state of the QoS 2 messages. It is nil if the session is not persistent, because only
@@ -30,7 +30,7 @@ struct MQTTPublisher {
     private var held = Deque<(action: Action, save: UInt64)>()
     private var heldBytes = 0
     private var answers = Deque<Answer>()
-    /// The number of the broker request that the first entry in `answers` belongs to.
+    /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0
 
     /// Counts the operations that save the state of the client's QoS 2 messages. Only one operation runs at a time. A
@@ -87,8 +87,8 @@ struct MQTTPublisher {
         performOrHold(.publish(command, number: number), until: messageID == nil ? 0 : requireSave(), &turn)
     }
 
-    /// Handles PUBREL. The node sends PUBCOMP only after it has saved the release, because the client may reuse the
-    /// packet id as soon as it gets PUBCOMP.
+    /// Handles PUBREL. The node first saves the QoS 2 state without this packet id, and only then sends PUBCOMP. The
+    /// order matters, because the client may reuse the id as soon as it gets PUBCOMP.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         exchanges.release(id)
         performOrHold(.complete(id: id), until: requireSave(), &turn)
@@ -96,8 +96,8 @@ struct MQTTPublisher {
 
     /// Handles the outcome of a publish.
     ///
-    /// - Throws: if the refusal is temporary. The error closes the connection, because clients resend a message only
-    ///   after reconnecting.
+    /// - Throws: if the broker refused the publish for a temporary reason. Throwing closes the connection, which makes
+    ///   the client retry: clients resend a message only after reconnecting.
     mutating func answer(
         _ number: UInt32, refusal: Refusal?, isExplained: Bool = true, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
@@ -172,8 +172,9 @@ struct MQTTPublisher {
         }
     }
 
-    /// Stores the packet's alias, or fills in the name that the alias stands for (§3.3.2.3.4). Returns the topic of
-    /// that name; nil if the packet has no alias.
+    /// Handles the packet's topic alias (§3.3.2.3.4). If the packet also has a topic name, stores the name for that
+    /// alias. Otherwise fills in the stored name. Returns the broker's name for the topic; nil if the packet has no
+    /// alias.
     private mutating func resolveAlias(in packet: inout MQTTPacket.Publish) throws(MQTTFailure) -> TopicName? {
         guard let alias = packet.properties.number(.topicAlias) else { return nil }
         guard (1...Self.aliasMaximum).contains(alias), packet.topic.utf8.count <= Self.aliasedNameLimit else {

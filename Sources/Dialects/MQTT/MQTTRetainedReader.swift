@@ -2,20 +2,20 @@ import Broker
 import DequeModule
 import Model
 
-/// Sends the retained messages for new subscriptions. It reads the next page only after the previous one has been sent,
-/// so a slow client uses little memory.
+/// Sends the retained messages for new subscriptions, one page at a time. The next page is read only after the previous
+/// page has been sent, so the node needs little memory for a slow client.
 struct MQTTRetainedReader {
     /// The maximum number of subscriptions that wait for their retained messages. A client that exceeds it is
     /// disconnected.
     private static let waitingLimit = 10_000
 
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()
-    /// The subscription whose page is being read; nil if no read is running.
+    /// The subscription for which a page of retained messages is being read; nil if no read is running.
     private var current: MQTTSubscriptions.Granted?
     /// The subscriptions that still need their retained messages. A cancelled subscription is removed from this set.
     private var wanted: Set<ConsumerSubscription.ID> = []
-    /// How many retained messages are waiting in the consumer's queue, because the client has too many unacknowledged
-    /// deliveries.
+    /// The number of retained messages in the queue of the client's consumer (its stored session). Messages wait there
+    /// while the client has too many unacknowledged deliveries.
     private var enqueued = 0
 
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {

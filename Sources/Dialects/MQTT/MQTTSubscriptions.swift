@@ -26,8 +26,7 @@ struct MQTTSubscriptions {
         var codes: [UInt8]
         /// The requested subscriptions, by their position in the packet. Refused ones are removed.
         var granted: [Int: Granted] = [:]
-        /// The filters that were passed to the client's stored session (its consumer), as positions in the client's
-        /// packet.
+        /// The positions in the packet of those filters that the client's consumer (its stored session) handles.
         var ofConsumer: [Int] = []
         var unanswered = 0
         var sentence: String?
@@ -43,7 +42,8 @@ struct MQTTSubscriptions {
     /// right after a SUBSCRIBE waits until the subscription is active, so the client receives its own message.
     var isChanging: Bool { change != nil }
 
-    /// Whether the client subscribes to exactly this name through the broker's fan-out, and not through its consumer.
+    /// Whether the client has a subscription to exactly this topic (no wildcards) that uses the broker's fan-out.
+    /// Subscriptions that use the client's consumer do not count.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
@@ -129,9 +129,9 @@ struct MQTTSubscriptions {
         _ = finishIfAnswered(&turn)
     }
 
-    /// Moves a subscription to the client's stored session (its consumer). Until now, the subscription got its messages
-    /// directly from the broker's fan-out. The consumer has already subscribed to the same filter, so the move loses no
-    /// message [MQTT-3.8.4-4].
+    /// Called after the client's consumer (its stored session) has subscribed to a filter. If the client also has a
+    /// fan-out subscription to the same filter, ends that subscription. The consumer is already subscribed at this
+    /// point, so no message is lost [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil

@@ -43,7 +43,7 @@ package final class NewLoomConversation: TranslatingDialect {
         }
     }
 
-    /// The maximum number of requests queued until the subscription is active.
+    /// The maximum number of requests that can be queued while the subscription is not active yet.
     static let heldLimit = 1_000
     /// The maximum total size of the queued requests: 4 MiB.
     static let heldByteLimit = 4 << 20
@@ -55,7 +55,7 @@ package final class NewLoomConversation: TranslatingDialect {
     /// Requests queued until the subscription is active.
     private var held: [Request] = []
     private var heldBytes = 0
-    /// Requests to make after the current reply.
+    /// Requests to send to the broker once the current reply has been handled.
     private var requestsToSend: [Request] = []
     /// Publishes awaiting a reply, by request number.
     private var messages: [UInt32: Command.Publish] = [:]
@@ -159,7 +159,8 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // If `messages` has no entry, creating the topic has failed, and the client has already received an error.
+        // If `messages` has no entry, this publish was a retry after an attempt to create the topic. That attempt
+        // failed, and the client has already received the error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

@@ -49,8 +49,8 @@ enum NewLoomEvents {
         let payload = content(of: message)
         let id = self.id(of: message.topic, .streams, in: payload)
         let time = Timestamp.text(item.record.time.wall)
-        // The type is normally the event's name. But "new-message" is only the default name. In that case the payload
-        // may be in NewLoom's own format, so prefer the payload's `type` field.
+        // The type is normally the event's name. The exception is the default name, "new-message": such a message may
+        // have a payload in NewLoom's own format, so use the payload's `type` field instead.
         let type = message.event == "new-message" ? payload?["type"]?.string ?? "" : message.event
         guard let payload, payload.kind == .object else { return other(message, .streams, id) }
         switch type {
@@ -94,8 +94,8 @@ enum NewLoomEvents {
         }
     }
 
-    /// Returns the id of a chat or stream as JSON. Uses the id in the payload if it matches the topic. Otherwise takes
-    /// the id from the topic name, as a number if possible.
+    /// Returns the id of a chat or stream as JSON. The id comes from the topic name: `chat/7` gives the number `7`, and
+    /// `chat/a` gives the string `"a"`. If the payload has the same id, keeps the payload's form, such as `"7"`.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }

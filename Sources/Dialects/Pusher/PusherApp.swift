@@ -24,7 +24,7 @@ package final class PusherApp: Sendable {
         package var reportsCounts = false
         package var limits = Limits()
         package var webhook: PusherWebhookTarget?
-        /// What other Roost users may do with the topics that the app creates, if their roles allow it.
+        /// The rights that ordinary Roost users have on the app's topics. A user's roles must also allow the operation.
         package var guestRights = PermissionMask.standard.guest
         /// Whether the key and the secret are public, as they are for the development app. See
         /// ``PusherApp/refusal(given:)``.
@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topic names that are reserved for the app's channels. An empty topic prefix reserves nothing, because
-        /// the app then shares its topics with other clients.
+        /// The topic names that are reserved for the app's channels. If a topic prefix is empty, no names are reserved
+        /// for that prefix, because those channels share their topics with non-Pusher clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
@@ -101,10 +101,11 @@ package final class PusherApp: Sendable {
 
     // MARK: Principals
 
-    /// Returns the reason why a client may not use the app, given the result of the node's own authentication.
+    /// Returns the reason why a client may not use the app; nil if it may. `verdict` is the result of the node's own
+    /// authentication.
     ///
-    /// The development app's secret is public. For this reason, the development app accepts only clients that the node
-    /// already treats as admins.
+    /// Only the development app refuses clients here. Its secret is public, so it accepts only clients that the node
+    /// already treats as admins without a login.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
         guard settings.isWellKnown else { return nil }
         switch verdict() {
@@ -114,7 +115,8 @@ package final class PusherApp: Sendable {
         }
     }
 
-    /// The principal of a user who has signed in. Its name differs from those of Roost's users and other apps' users.
+    /// Returns the principal of a user who has signed in. The principal's name is `$pusher/APP/USER`, so it cannot be
+    /// confused with a Roost user or with a user of another app.
     package func principal(of user: String) -> Principal {
         Principal(user: "\(Self.owner)/\(settings.id)/\(user)", groups: anonymous.groups, roles: [])
     }
@@ -131,7 +133,7 @@ package final class PusherApp: Sendable {
     /// The maximum length of an event's name in bytes.
     private static let eventNameLimit = 200
 
-    /// Returns the command that publishes an event. It creates the channel's topic if necessary.
+    /// Returns the command that publishes an event. The command also creates the channel's topic if necessary.
     func publish(
         _ event: String, data: [UInt8], in channel: PusherChannel, except socket: PusherSocketID?
     ) throws(PusherError) -> Command.Publish {

@@ -11,8 +11,8 @@ package struct PusherCacheSearch: Sendable {
     /// Messages after this cursor are skipped; nil to skip none.
     private let end: Cursor?
     private var before: Stamp?
-    /// The sizes of the pages that are still to be read. If all pages contain only client events, the result is a cache
-    /// miss.
+    /// The sizes of the history pages that are still to be read. If these pages contain only client events, the search
+    /// gives up and reports a cache miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
     package private(set) var found: Record?
@@ -30,7 +30,8 @@ package struct PusherCacheSearch: Sendable {
         return .history(history)
     }
 
-    /// Examines the reply to ``nextRead``. A refusal ends the search: usually the topic does not exist yet.
+    /// Examines the reply to ``nextRead``. If the broker refused the read, usually because the topic does not exist
+    /// yet, the search ends.
     package mutating func examine(_ reply: Reply, at now: WallTime) {
         guard case .history(_, let page) = reply, let oldest = page.messages.first?.record else { return pages = [] }
         if let newest = page.messages.last(where: { isCached($0.record) })?.record {

@@ -12,7 +12,7 @@ package struct PusherChannel: Equatable, Sendable {
         /// A private channel whose events the application encrypts.
         case encrypted
         case presence
-        /// The events for one signed-in user.
+        /// A channel that carries the events for one signed-in user.
         case user
 
         fileprivate init(of name: String) {
@@ -45,10 +45,10 @@ package struct PusherChannel: Equatable, Sendable {
 package struct PusherNamespace: Equatable, Sendable {
     /// The start of the topic names of public channels; default `pusher/APP/`.
     package var publicPrefix: String
-    /// The start of the topic names of private and presence channels; default `$pusher/APP/`. The `$` makes them system
-    /// topics. A role that grants access to `#` does not cover system topics.
+    /// The start of the topic names of private and presence channels; default `$pusher/APP/`. The `$` makes these
+    /// topics system topics, which the wildcard `#` in a role does not cover.
     package var privatePrefix: String
-    /// The start of the topic names of the channels of signed-in users.
+    /// The start of the topic names of user channels. Each signed-in user has one such channel.
     let userPrefix: String
 
     /// The maximum length of a channel name. Pusher allows 164 characters, but its libraries allow 200.

@@ -8,12 +8,14 @@ struct PusherClient {
     private let report: @Sendable (PusherWebhookEvent) -> Void
     private var credentials: PusherCredentials
     private var subscriptions: PusherSubscriptions
-    /// A sign-in that will be confirmed once the subscription to the user's channel is active.
+    /// A sign-in that the node has not confirmed yet. The node confirms it once the client is subscribed to the user's
+    /// channel.
     private var pendingSignIn: PusherCredentials.SignIn?
-    /// During a sign-in, collects the users on the client's watchlist who are online. It is nil at all other times.
+    /// The users on the client's watchlist who are online. The list is filled during a sign-in, and is nil at all other
+    /// times.
     private var onlineAtSignIn: [String]?
-    /// The webhook events that describe the client events being published, in order. A webhook event is reported once
-    /// the broker has confirmed its publish. The list stays short, because the broker answers in the same iteration of
+    /// One webhook event for each client event that is still being published, in order. The webhook event is reported
+    /// once the broker confirms the publish. The list stays short, because the broker answers in the same iteration of
     /// the event loop.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
@@ -31,7 +33,7 @@ struct PusherClient {
     mutating func steps(for text: [UInt8], at now: WallTime) throws(PusherError) -> [DialectStep] {
         let frame = try JSONView(pusherObject: text, "the message")
         guard let event = frame["event"]?.string else { throw .invalid("the message needs a string in \"event\"") }
-        // Clients send `data` either as JSON or as a string that contains it.
+        // Clients send `data` either as a JSON value or as a string that contains JSON.
         let data = Array(frame["data"].map { $0.stringBytes ?? $0.bytes } ?? [])
         switch event {
         case "pusher:ping": return [.send(PusherFrames.pong)]
@@ -117,8 +119,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // The protocol has no error message for any other request. Close the connection, because the client would
-        // otherwise assume that the request succeeded.
+        // Only for subscriptions and client events can the protocol report a refusal. For other requests, close the
+        // connection, because the client would otherwise assume that the request succeeded.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):

@@ -71,7 +71,7 @@ struct PusherCredentials {
         let namespace = app.settings.namespace
         let channel = try namespace.channel(ofUser: identity.user)
         let ids = data["watchlist"]?.elements() ?? []
-        // Nobody can sign in with an invalid id, so such ids need not be watched.
+        // Skip the invalid ids in the watchlist. Nobody can sign in with such an id.
         let watchlist = ids.prefix(Occupancy.watchLimit).compactMap {
             try? namespace.channel(ofUser: Self.id($0)).topic
         }

@@ -2,7 +2,7 @@ import Broker
 
 /// Why a subscription, an event or an HTTP request is refused.
 package struct PusherError: Error, Equatable, Sendable {
-    /// An HTTP status. Subscription errors have one too.
+    /// An HTTP status code. Pusher also uses these codes in the subscription errors that it sends over WebSocket.
     package let status: Int
     package let message: String
 

@@ -25,8 +25,8 @@ enum PusherFrames {
 
     static func event(_ message: Message, in channel: String) -> [UInt8] {
         JSONWriter.object { frame in
-            // Publishers at other endpoints can choose any event name. Replace reserved names, so that nobody can pose
-            // as the node.
+            // Clients that do not use Pusher's protocol can publish with any event name. Replace reserved names, so
+            // that nobody can pose as the node.
             frame.field("event", isReserved(message.event) ? "new-message" : message.event)
             frame.field("channel", channel)
             frame.field("data", data(of: message))

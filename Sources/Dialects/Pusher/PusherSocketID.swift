@@ -6,7 +6,7 @@ import Model
 /// another notation, so any node can identify the session without a lookup.
 package struct PusherSocketID: Equatable, Sendable {
     package let text: String
-    /// nil if no session can have this id.
+    /// The session that this socket id stands for; nil if the two numbers do not form a valid session id.
     package let session: SessionName?
 
     package init(_ session: SessionName) {

@@ -5,11 +5,12 @@ import Model
 ///
 /// Most channels need a single command. Cache and presence channels take more steps:
 ///
-/// 1. Subscribe with a condition that no message meets. This grants access, returns the current position in the topic,
-///    and starts the notifications about members who join or leave.
-/// 2. Find the cached event before that position.
-/// 3. List the members, and check that there is room for another one.
-/// 4. Subscribe again from that position, now without the condition and as a member.
+/// 1. Subscribe with a condition that no message meets. No messages arrive yet, but the connection gets access to the
+///    topic, its current position, and notifications about members who join or leave.
+/// 2. In a cache channel, find the cached event before that position.
+/// 3. In a presence channel, list the members, and check that there is room for another one.
+/// 4. Subscribe again without the condition: in a cache channel from that position, and in a presence channel as a
+///    member.
 ///
 /// With these steps, the client gets the confirmation first, then the cached event, and then each later event exactly
 /// once.
@@ -26,7 +27,7 @@ struct PusherSubscription {
     /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
 
-    /// The state during setup. It is a class, so that a confirmed subscription needs only a nil pointer for it.
+    /// The state during setup. It is a class to save memory: a confirmed subscription stores only a nil pointer.
     private final class Setup {
         var stage = Stage.reserving
         var position: Cursor?
@@ -130,8 +131,8 @@ struct PusherSubscription {
         return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
     }
 
-    /// Returns the frames for a user who has joined or left. If the subscription is not confirmed yet, updates the
-    /// member list for the confirmation instead.
+    /// Returns the frames that tell the client that a user has joined or left. While the subscription is unconfirmed,
+    /// updates the member list instead, which the confirmation will contain.
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {
@@ -149,8 +150,8 @@ struct PusherSubscription {
 }
 
 extension PresenceList {
-    /// The distinct users in the list, in the order in which they joined. Anonymous members from other endpoints are
-    /// left out.
+    /// The distinct users in the list, in the order in which they joined. Anonymous members, which can join only
+    /// through other protocols, are left out.
     var pusherMembers: [MemberIdentity] {
         var seen: Set<String> = [""]
         return members.filter { seen.insert($0.entry.user).inserted }

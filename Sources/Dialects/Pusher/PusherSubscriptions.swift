@@ -51,7 +51,8 @@ struct PusherSubscriptions {
         return remove(topic) + [.send(PusherFrames.subscriptionError(error, in: name))]
     }
 
-    /// Continues a subscription with a reply. Does nothing if the client has unsubscribed in the meantime.
+    /// Passes the broker's reply to the subscription that is being set up, and returns the next steps. Does nothing if
+    /// the client has unsubscribed in the meantime.
     mutating func steps(for reply: Reply, to number: UInt32, at now: WallTime) -> [DialectStep] {
         guard let topic = pending[number], let channel = subscriptions[topic]?.channel else { return [] }
         do throws(PusherError) {

@@ -9,12 +9,12 @@ import Model
 /// `subscribe` message, and all its events have that id. The server sends one confirmation, after it has subscribed to
 /// all the requested topics.
 ///
-/// RustyDB's documentation does not define these details:
-/// - There is no greeting. A `pong` has the id of its `ping`.
-/// - Events are `data` messages with the `status` `event`. The other values of `status` are `gap`, `cursor`, `metrics`,
+/// RustyDB's documentation leaves some details open. Roost handles them as follows:
+/// - The server sends no greeting. A `pong` has the id of its `ping`.
+/// - Events are `data` messages whose `status` is `event`. The other values of `status` are `gap`, `cursor`, `metrics`,
 ///   `auth_expiring` and `draining`.
-/// - To end a subscription without an id, `unsubscribe` names the same topics.
-/// - A `subscribe` with an id that is in use is refused.
+/// - If a subscription has no id, the client ends it by listing the same topics in `unsubscribe`.
+/// - The server refuses a `subscribe` whose id is already in use.
 package final class RustyDBConversation: Dialect {
     package static let name = "RustyDB"
 
@@ -59,7 +59,8 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             return try steps(for: try RustyDBMessage(text, type: &type, id: &id))
         } catch {
-            // The refusal goes through the broker, so that it is answered in order and counts towards the rate limit.
+            // Pass the refusal through the broker. The client then gets its replies in order, and the invalid request
+            // counts towards the rate limit.
             return [.request(Request(reference: RequestReference(id: id, method: type), command: .refuse(error)))]
         }
     }
@@ -146,7 +147,8 @@ package final class RustyDBConversation: Dialect {
     }
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // A query gets its number when it is registered. Without a number, the query was refused before that point.
+        // Every registered query has a number. If the number is missing, the query was refused before it was
+        // registered.
         guard let number = reference.batch else { return [.send(replies.text(reply, to: reference))] }
         let outcome: RustyDBQueries.Outcome
         switch reply {
@@ -171,7 +173,8 @@ package final class RustyDBConversation: Dialect {
             return [.send(replies.subscribed(subscription.topics, subscription.cursors, id: reference.id))]
         case .followingFigures: return []
         case .refused(let refusal):
-            // If one topic is refused, the whole subscription is refused. The client has received no confirmation yet.
+            // If the broker refuses one topic, end the whole subscription. This is safe, because the client gets its
+            // confirmation only after all topics have succeeded.
             guard subscriptions.remove(branch) else { return [] }
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
@@ -216,7 +219,8 @@ package final class RustyDBConversation: Dialect {
         }
     }
 
-    /// Starts the subscription that every client of this endpoint gets automatically after it has authenticated.
+    /// Starts the endpoint's automatic subscription, if the endpoint has one. Every client gets this subscription after
+    /// authenticating.
     private func presubscribe() -> [DialectStep] {
         guard case .figures = presubscription else { return [] }
         let branch: BranchID

@@ -4,7 +4,7 @@ import JSON
 /// The envelope of a client's message.
 struct RustyDBMessage {
     let type: String
-    /// The id with its quotes, exactly as the client sent it; `nil` for none.
+    /// The message's id as raw JSON, exactly as the client sent it (a string keeps its quotes); `nil` for none.
     let id: [UInt8]?
     let payload: JSONView
 

@@ -1,15 +1,15 @@
 import Broker
 import JSON
 
-/// The running queries of one conversation. A result is delivered in one of three ways: in parts, in one message, or
-/// together with the other results of its batch.
+/// The running queries of one conversation. A query's result is sent in one of three ways: streamed in several
+/// messages, in one message of its own, or in one message for the query's whole batch.
 struct RustyDBQueries {
     /// The maximum number of queries in a batch.
     static let batchLimit = 100
     /// The maximum number of running queries per conversation.
     static let limit = 100
-    /// The maximum number of bytes of rows that a conversation buffers for all its queries: 16 MiB. Streaming queries
-    /// buffer none.
+    /// The maximum total size of the rows that a conversation buffers for its queries: 16 MiB. Streaming queries do not
+    /// buffer rows.
     static let byteLimit = 16 << 20
 
     private var queries: [UInt32: Pending] = [:]
@@ -35,7 +35,7 @@ struct RustyDBQueries {
         var bytes = 0
     }
 
-    /// What to send after a reply.
+    /// What to send to the client after the broker has replied to a query.
     enum Outcome {
         /// There is nothing to send yet.
         case wait

@@ -211,7 +211,8 @@ struct RustyDBReplies {
     }
 }
 
-/// Encodes events as `data` messages. All subscriptions share the body, and each adds its own id.
+/// Encodes events as `data` messages. Each event is encoded once for all subscriptions, and each subscription then
+/// appends its own id.
 enum RustyDBEvents {
     static func form(id: [UInt8]?) -> BranchForm {
         let tail = id.map { Array(#","id":"#.utf8) + $0 + Array("}".utf8) } ?? Array("}".utf8)
@@ -245,7 +246,7 @@ enum RustyDBEvents {
         writer.endObject()
         writer.key("timestamp")
         writer.string(Timestamp.text(item.record.time.wall))
-        // Leave the object open. Each subscription appends its own ending with the closing brace (see ``BranchForm``).
+        // Leave the JSON object open. Each subscription appends its own id and the closing brace (see ``BranchForm``).
         return writer.bytes
     }
 }

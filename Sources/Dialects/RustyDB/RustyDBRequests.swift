@@ -111,7 +111,7 @@ enum RustyDBRequests {
         return found
     }
 
-    /// The maximum number of rows in one `data` message of a streaming query, and their approximate size in bytes.
+    /// The limits for one `data` message of a streaming query: the number of rows, and the approximate size in bytes.
     private static let (chunkRows, chunkBytes) = (1_000, 1 << 20)
 
     /// The maximum number of topics per subscription.

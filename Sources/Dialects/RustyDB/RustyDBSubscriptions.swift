@@ -7,7 +7,7 @@ struct RustyDBSubscriptions {
     private var lastBranch = BranchID(rawValue: 0)
 
     struct Subscription {
-        /// The client-assigned id with its quotes, exactly as sent; `nil` for none.
+        /// The client-assigned id as raw JSON, exactly as sent (a string keeps its quotes); `nil` for none.
         let id: [UInt8]?
         let topics: [TopicFilter]
         /// The number of topics for which the subscription is still pending.
@@ -34,7 +34,8 @@ struct RustyDBSubscriptions {
     /// Whether a subscription has this client-assigned id.
     func contains(_ id: [UInt8]) -> Bool { subscriptions.values.contains { $0.id == id } }
 
-    /// Records that the subscription to one topic is active. Returns the subscription if no more topics are pending.
+    /// Records that the broker has subscribed to one of the subscription's topics. Returns the subscription if this was
+    /// its last pending topic.
     mutating func addCursors(
         _ branch: BranchID, _ cursors: [(topic: TopicName, cursor: Cursor)]
     ) -> Subscription? {
@@ -50,8 +51,8 @@ struct RustyDBSubscriptions {
     @discardableResult
     mutating func remove(_ branch: BranchID) -> Bool { subscriptions.removeValue(forKey: branch) != nil }
 
-    /// Removes the subscription with this id. If `id` is `nil`, removes the first one that has no id and the same
-    /// topics.
+    /// Removes the subscription with this id. If `id` is `nil`, removes the first subscription that has no id and whose
+    /// topics match `topics`.
     mutating func remove(_ id: [UInt8]?, _ topics: [TopicFilter]) -> BranchID? {
         let branch = subscriptions.keys.sorted().first { branch in
             guard let subscription = subscriptions[branch], subscription.id == id else { return false }

@@ -2,9 +2,10 @@ import Broker
 import JSON
 import Model
 
-/// A client that watches a collection: it receives a table's changes as change-stream documents.
+/// The conversation with a client that watches a collection, which in Roost is a table. The client receives the table's
+/// changes as change-stream documents.
 ///
-/// A change is a `data` message with the `status` `change`. Its `resumeToken` is the position after the change. To
+/// Each change is a `data` message whose `status` is `change`. Its `resumeToken` is the position after the change. To
 /// resume from that position on any node, a client passes the token as `resume_token` in the URL. Without a token, the
 /// client receives only new changes. The client can send only `ping`.
 package final class RustyDBWatchConversation: Dialect {
@@ -59,9 +60,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Normally the broker sends all subscribers the same frame. That does not work here, because each event
-            // needs this connection's own resume token. So the subscription gets a condition on event names: for a
-            // subscription with a condition, the broker passes each message to this object for encoding.
+            // Each event needs this connection's own resume token, so the broker must not send the frame that it shares
+            // among all subscribers. A condition on the subscription prevents that: the broker then passes each message
+            // to this object for encoding. That is why the subscription filters by event name.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -4,13 +4,13 @@ import Model
 
 /// One client's conversation in SQLatte's WebSocket API at `/ws`. Messages in both directions are `{type, data}`.
 ///
-/// SQLatte's documentation does not define these details:
-/// - There is no greeting. `session_id` is a token. A client sends it in `auth`, or in its first `query` if it has not
-///   authenticated.
+/// SQLatte's documentation leaves some details open. Roost handles them as follows:
+/// - The server sends no greeting. `session_id` holds an authentication token. A client sends it in `auth`, or in its
+///   first `query` if it has not authenticated.
 /// - Queries have the ids `q_1`, `q_2`, … in the order in which the client sends them. The server sends `query_start`,
 ///   at least one `query_progress`, and `query_result`. A result of more than 1,000 rows is sent as several
 ///   `result_chunk` and a `result_complete`. If a query fails, the server sends an `error` with its `query_id`.
-/// - `error` has the same `code` as at all other endpoints.
+/// - The `code` of an `error` is the same as at all other Roost endpoints.
 /// - `subscribe` adds event types and `unsubscribe` removes them. Both are answered with the list of current event
 ///   types.
 /// - An event's `data` is the published message. The fields `topic`, `id`, `partition`, `offset`, `timestamp` and
@@ -39,7 +39,8 @@ package final class SQLatteConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// `query` is allowed because the first query may contain the token.
+    /// The message types that a client may send before it has authenticated. `query` is among them because the first
+    /// query may contain the token.
     private static let gate = AuthenticationGate(key: "type", allowed: ["auth", "ping", "query"])
 
     // MARK: From the client
@@ -53,7 +54,8 @@ package final class SQLatteConversation: Dialect {
         }
     }
 
-    /// Sends the refusal through the broker, so that it is answered in order and counts towards the rate limit.
+    /// Passes the refusal through the broker. The client then gets its replies in order, and the invalid request counts
+    /// towards the rate limit.
     private static func refuse(_ refusal: Refusal, _ type: String) -> DialectStep {
         .request(Request(reference: RequestReference(id: nil, method: type), command: .refuse(refusal)))
     }
@@ -154,7 +156,8 @@ package final class SQLatteConversation: Dialect {
     private static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // A query gets its number when it is registered. Without a number, the query was refused before that point.
+        // Every registered query has a number. If the number is missing, the query was refused before it was
+        // registered.
         guard let number = reference.batch else {
             guard case .refused(let refusal) = reply else { return [] }
             return [.send(SQLatteReplies.refusal(refusal, to: "query"))]
@@ -173,7 +176,8 @@ package final class SQLatteConversation: Dialect {
         return (texts + [report].compactMap { $0 }).map { .send($0) }
     }
 
-    /// Handles the translator's reply. When the translation is complete, it runs the query.
+    /// Handles a reply from the translator, which turns a question into SQL. Runs the query once the translation is
+    /// complete.
     private func translationSteps(_ reply: Reply, _ number: UInt32) -> [DialectStep] {
         do throws(Refusal) {
             switch reply {

@@ -51,7 +51,8 @@ enum SQLatteRequests {
         try LiveAttributes(view: data).string("session_id")
     }
 
-    /// Returns the client's `schema` field, or `nil` if it is missing. The node passes it on to the translator.
+    /// Returns the client's `schema` field, or `nil` if it is missing. The node passes it on to the program that
+    /// translates questions into SQL.
     static func schema(_ data: JSONView) throws(Refusal) -> String? {
         try LiveAttributes(view: data).string("schema")
     }

@@ -21,8 +21,8 @@ struct SQLatteQueries {
         let started: WallTime
         /// The first part of the translator's reply. Later parts are ignored.
         var translation: [UInt8]?
-        /// Unsent rows and their approximate size in bytes. At most one chunk of rows waits here until the next part of
-        /// the result arrives.
+        /// The rows that have not been sent to the client yet, and their approximate size in bytes. At most one chunk
+        /// of rows stays here until the broker delivers more of the result.
         var buffered: [QueryRow] = []
         var bytes = 0
         var chunks: UInt64 = 0
@@ -129,8 +129,8 @@ extension SQLatteQueries {
     /// this many milliseconds.
     private static let halfTime: Int64 = 10_000
 
-    /// Returns the progress as the percentage of messages read. It stays below 100 until the end, because a join may
-    /// read messages several times.
+    /// Returns the progress as the percentage of messages read. The value is capped at 99, because a join may read
+    /// messages several times and would otherwise reach 100 too early.
     ///
     /// If a query reads no messages, its progress cannot be measured. The reported value then grows with time, more and
     /// more slowly.

@@ -93,8 +93,8 @@ enum SQLatteReplies {
     }
 }
 
-/// Encodes events. `type` is the message's event name and `data` is the message, following the `schedule_executed`
-/// example in SQLatte's documentation.
+/// Encodes published messages as SQLatte events. `type` is the message's event name, and `data` is its payload. The
+/// format follows the `schedule_executed` example in SQLatte's documentation.
 enum SQLatteEvents {
     static let encoding = EventEncoding(id: 50) { item in
         guard let message = item.record.message else { preconditionFailure("only messages are delivered") }

@@ -69,8 +69,8 @@ struct SQLatteSubscriptions {
         }
     }
 
-    /// Handles the reply to one command of a subscription change. After the last reply, returns the message for the
-    /// client.
+    /// Handles one reply from the broker. A client's `subscribe` or `unsubscribe` can need several broker commands.
+    /// Returns the answer for the client once all of them have succeeded, or as soon as one is refused.
     mutating func addReply(_ reply: Reply, to number: UInt32, _ method: String) -> [UInt8]? {
         guard var change = waiting[number] else { return nil }
         if case .refused(let refusal) = reply {

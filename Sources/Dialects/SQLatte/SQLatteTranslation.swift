@@ -5,8 +5,8 @@ import Model
 /// Translates natural-language questions into SQL. The operator provides a program that answers requests on the topic
 /// `$query/translate`.
 ///
-/// The request is `{"question","schema"?}`. The reply is `{"sql": …}`, a string with the SQL, or `{"error": …}`. The
-/// query runs with the permissions of the user who asked.
+/// The request is `{"question","schema"?}`. The reply has one of three forms: `{"sql": …}`, the SQL as a plain JSON
+/// string, or `{"error": …}`. The query runs with the permissions of the user who asked.
 enum SQLatteTranslation {
     /// The timeout of a translation.
     private static let timeout: Duration = .seconds(30)
@@ -38,8 +38,9 @@ enum SQLatteTranslation {
         return sql
     }
 
-    /// If the translator's topic or its responder is missing, changes the error to "no translator is connected". The
-    /// original error would confuse SQLatte's users, who do not know about topics.
+    /// Returns the error that the client gets when a translation is refused. If `$query/translate` does not exist or
+    /// nobody answers on it, the error becomes "no translator is connected". The original error would confuse SQLatte's
+    /// users, who do not know about topics.
     static func refusal(_ refusal: Refusal) -> Refusal {
         switch refusal {
         case .topicUnknown, .requestFailed(.nobody):

@@ -61,7 +61,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package var authenticationGate: AuthenticationGate? { nil }
 
     package func initialRequests() -> [Request] {
-        // One command per topic, so that a refusal can name its topic.
+        // Send one command per topic, so that an error can tell the client which topic was refused.
         filters.map { filter in
             Request(
                 reference: RequestReference(id: nil, method: filter.text),
@@ -85,8 +85,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             for (topic, cursor) in cursors { positions.add(topic, at: cursor) }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // The client asked for all topics, not for this one in particular. So skip the topic without an error if
-            // the user may not read it.
+            // A stream without `topics` also subscribes to `$schedules`. The client did not ask for that topic by name,
+            // so a refusal is not reported as an error.
             waiting -= 1
             return []
         case .refused(let refusal):
@@ -126,7 +126,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         return EventStreamText.event(writer.bytes)
     }
 
-    /// The `id:` line with the current position, and the end of the event.
+    /// The `id:` line with the current position, followed by the empty line that ends the event.
     private var id: [UInt8] { Array("id: \(positions.text(isWhole: waiting == 0))\n\n".utf8) }
 
     /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.

@@ -29,7 +29,8 @@ struct EventStreamPositions {
     private var positions: [Position] = []
     private var indexes: [TopicName: Int] = [:]
     private var origins: [Origin] = []
-    /// All positions, encoded and in order. Every event needs them, so they are edited in place and not rebuilt.
+    /// All positions in encoded form, in the order of `positions`. Every event id contains these bytes, so they are
+    /// updated in place instead of being rebuilt for each event.
     private var encoded: [UInt8] = []
     /// The size of each position in `encoded`.
     private var sizes: [Int] = []
@@ -63,8 +64,8 @@ struct EventStreamPositions {
     mutating func advance(_ topic: TopicName, _ partition: Partition, to offset: UInt64, at time: WallTime? = nil) {
         if let time { self.time = max(self.time, time) }
         change(topic) { position in
-            // A topic gets a new generation each time it is created. Drop the offsets of earlier generations, because
-            // those generations were deleted.
+            // A topic gets a new generation each time it is deleted and created again. Drop the offsets of earlier
+            // generations, whose messages no longer exist.
             if position.offsets.keys.contains(where: { $0.generation < partition.generation }) {
                 position = position.generations { $0 >= partition.generation }
             }
@@ -121,8 +122,8 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Removes the topic that has been idle for the longest time. The id also lists the origins (writing processes) of
-    /// all topics. Origins that only the removed topic used are removed too.
+    /// Removes the topic that has been idle for the longest time from the event id. Also removes the origins (processes
+    /// that wrote messages) that no remaining topic refers to.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return
@@ -154,7 +155,8 @@ struct EventStreamPositions {
 
     /// Returns the event id that encodes the current positions.
     ///
-    /// - Parameter isWhole: whether all subscriptions are active. If false, a flag in the id marks it as incomplete.
+    /// - Parameter isWhole: whether all subscriptions are active. If false, the id gets the flag that says that some
+    ///   topics are left out.
     func text(isWhole: Bool) -> String {
         var writer = ByteWriter(reservingCapacity: encoded.count + origins.count * 16 + 24)
         writer.u8(Self.formatVersion)

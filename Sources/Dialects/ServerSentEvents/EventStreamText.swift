@@ -17,7 +17,8 @@ enum EventStreamText {
                 lines.append(byte)
                 continue
             }
-            // JSON strings contain no raw line breaks, so this line break is between values and can be replaced.
+            // Start a new `data:` line. This does not change the JSON value, because JSON allows raw line breaks only
+            // as whitespace, never inside strings.
             if byte == 0x0D, index < text.count, text[index] == 0x0A { index += 1 }
             lines.append(0x0A)
             lines += prefix

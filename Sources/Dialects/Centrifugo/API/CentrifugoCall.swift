@@ -33,10 +33,10 @@ package struct CentrifugoCall {
         self.now = now
     }
 
-    /// Returns the HTTP response.
+    /// Starts an API call. Its final result is the HTTP response.
     ///
-    /// - Parameter usesStatus: whether errors have an HTTP status other than 200 (`X-Centrifugo-Error-Mode:
-    ///   transport`).
+    /// - Parameter usesStatus: whether the request has the header `X-Centrifugo-Error-Mode: transport`. If so, a failed
+    ///   call gets an HTTP error status instead of 200.
     package func start(_ method: String, body: [UInt8], usesStatus: Bool) -> Progress<(status: Int, body: [UInt8])> {
         let view: JSONView
         do { view = body.isEmpty ? .emptyObject : try JSONView(parsing: body) } catch {
@@ -105,7 +105,7 @@ package struct CentrifugoCall {
         }
     }
 
-    /// Replaces the channel's topic with an empty one that has the same settings.
+    /// Deletes a channel's history: destroys the channel's topic, and creates it again with the same settings.
     private func removeHistory(of channel: CentrifugoChannel) throws -> Progress<Outcome> {
         try channel.requireHistory()
         return Self.ask(.topicPermission(channel.topic)) { reply in
@@ -115,8 +115,8 @@ package struct CentrifugoCall {
             let empty = Command.CreateTopic(
                 name: topic.name, durability: topic.durability, retention: topic.settings.retention,
                 permission: topic.settings.permission, owner: topic.owner)
-            // Creating the topic fails if a subscriber has already recreated it. That is harmless, because the history
-            // is deleted in both cases.
+            // Ignore the reply to `createTopic`. The command fails if a subscriber recreates the topic first, but the
+            // history is deleted either way.
             return .needs([.destroyTopic(topic.name), .createTopic(empty)]) { replies in
                 guard case .topicDestroyed = replies[0] else {
                     return .done(.failure(CentrifugoError(reply: replies[0])))

@@ -2,7 +2,8 @@ import Broker
 import JSON
 import Model
 
-/// A server API call that acts on a user's connections. It is sent to those connections as `{"METHOD": BODY}`.
+/// A server API call that acts on a user's connections. The broker delivers the call to the protocol handler of each
+/// connection as `{"METHOD": BODY}`.
 struct CentrifugoInstruction {
     let user: String
     let action: Action
@@ -32,7 +33,7 @@ struct CentrifugoInstruction {
         }
         user = try body.text("user")
         guard !user.isEmpty else { throw .invalidMessage("\"user\" is missing") }
-        // A connection has one id, which serves as both `client` and `session`.
+        // In Roost, a connection has only one id. The fields `client` and `session` both refer to that id.
         client = try [body.text("client"), body.text("session")].first { !$0.isEmpty } ?? ""
         exceptions = try body.texts("whitelist")
         switch method {

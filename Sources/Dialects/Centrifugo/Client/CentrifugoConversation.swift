@@ -49,11 +49,12 @@ package final class CentrifugoConversation: Dialect {
     /// subscriptions into its first frame.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
-    /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.
+    /// Leaves the session unauthenticated, even if the upgrade request had valid credentials. So the limits for
+    /// unauthenticated clients apply until the client sends `connect`.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // If the web page's origin is forbidden, refuse the connection now. The later token check in `connect` is not
-        // enough, because a node without keys for verifying tokens ignores all tokens.
+        // If the web page's origin is forbidden, refuse the connection now. Do not rely on the later token check in
+        // `connect`: a node that has no verification keys ignores all tokens.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -215,8 +216,8 @@ package final class CentrifugoConversation: Dialect {
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
         do { try identity.refresh(token: token, at: clock()) } catch {
-            // If the token has expired, close the connection. An error reply would not help, because clients never try
-            // again after an error reply.
+            // If the new token has already expired, close the connection instead of sending an error reply. After an
+            // error reply, clients never retry the refresh.
             throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
         }
         outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
@@ -251,7 +252,8 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // Centrifugo answers with error 108 (`notAvailable`) if no RPC is set up.
+            // The method has no topic. If the node has a Centrifugo configuration, answer with error 108
+            // (`notAvailable`), as Centrifugo does when no RPC is set up.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)
@@ -296,7 +298,8 @@ package final class CentrifugoConversation: Dialect {
         }
     }
 
-    /// Sends a ping, or checks that it was answered.
+    /// Handles the timer: ends expired subscriptions, then either sends a ping or checks that the client has answered
+    /// the last ping.
     package func stepsWhenDue() -> [DialectStep] {
         let settings = identity.settings
         subscriptions.expire(before: clock() - settings.subscriptionGrace, &outbox)

@@ -18,8 +18,8 @@ struct CentrifugoOutbox {
         /// A request that ends a subscription. `id` is the id of the client's command, or 0 if the server ends the
         /// subscription.
         case unsubscribe(id: UInt64)
-        /// A client's command whose result is known in advance. The result is sent when the broker confirms the
-        /// request.
+        /// A request for a client command whose result is known in advance. The client gets this result once the broker
+        /// has confirmed the request.
         case confirm(id: UInt64, CentrifugoField)
         case query(id: UInt64, CentrifugoQuery)
         case rpc(id: UInt64)
@@ -42,8 +42,8 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Makes a client's command count towards the rate limit. The broker counts only the requests that it receives, so
-    /// this method sends the broker a ping if the command has caused no other request.
+    /// Makes a client's command count towards the rate limit. The broker counts only the requests that it receives. So
+    /// if the command has produced no request, this method sends the broker a ping in its place.
     ///
     /// - Parameter first: the index in `steps` at which the command's steps begin.
     mutating func charge(unlessRequestedFrom first: Int) {

@@ -6,15 +6,16 @@ import Model
 /// The client must get the result of `subscribe`, which includes the recovered publications, before any push. So the
 /// setup has these steps:
 ///
-/// 1. Subscribe with a condition that no message meets. This checks permissions, creates the topic and joins presence.
+/// 1. Subscribe with a condition that matches no message, so that nothing is delivered yet. The broker still checks
+///    permissions, creates the topic and adds the client to the channel's presence.
 /// 2. Read the current position, and the publications that the client has missed.
-/// 3. Send the result.
-/// 4. Subscribe again, from where the read ended.
+/// 3. Send the result to the client.
+/// 4. Subscribe again without that condition, starting where the read ended.
 struct CentrifugoSubscription {
     let channel: CentrifugoChannel
     let cause: Cause
-    /// The settings from the token or API call that authorized the subscription. The value is nil if the client was
-    /// allowed to subscribe because of the namespace's options or the user's roles.
+    /// The settings from the token or API call that authorized the subscription. The value is nil if the namespace's
+    /// options or the user's roles authorized it instead.
     var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
     /// The state that is needed only during setup; nil once the subscription is live.
@@ -108,8 +109,8 @@ struct CentrifugoSubscription {
 
     /// Continues the setup after a reply from the broker.
     ///
-    /// - Parameter holdsPublications: whether recovered publications go into the result. Otherwise they follow as
-    ///   pushes.
+    /// - Parameter holdsPublications: whether recovered publications are included in the reply to `subscribe`. If
+    ///   false, they are sent as pushes after the reply.
     mutating func advance(
         with reply: Reply, holdsPublications: Bool, _ outbox: inout CentrifugoOutbox
     ) throws(CentrifugoError) {
@@ -158,10 +159,10 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Different nodes may number the same messages in a different order. Suppose that this node's newest offset is
-        // 10, and that the client has already received the messages 9 and 10 through another node. The last recovered
-        // message is then number 8. Send it with the offset 10, so that the client's next recovery does not repeat 9
-        // and 10.
+        // Different nodes may number the same messages in a different order. For example, this node's newest offset is
+        // 10. The client has already received this node's messages 9 and 10 from another node, so the recovery ends
+        // with message 8. Send message 8 with the offset 10. Otherwise, the client's next recovery would deliver 9 and
+        // 10 again.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
@@ -180,8 +181,9 @@ struct CentrifugoSubscription {
         outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
     }
 
-    /// Returns a `SubscribeResult`. If the server API made the subscription, returns a push of type `Subscribe`
-    /// instead, which has different field numbers.
+    /// Returns the content of the message that tells the client about the subscription. Normally this is a
+    /// `SubscribeResult`. If the server API made the subscription, it is a `Subscribe` push, which has different field
+    /// numbers.
     func result(at now: WallTime) -> CentrifugoField.Value {
         let (position, isPush) = (isPositioned ? setup?.position : nil, cause == .serverAPI)
         var fields: [CentrifugoField] = [

@@ -8,12 +8,12 @@ struct CentrifugoSubscriptions {
     private(set) var connectingCount = 0
     private var connectBytes = 0
 
-    /// The size limit of the recovered publications in the reply to `connect`, in bytes. Once it is reached, the
-    /// remaining publications follow as pushes.
+    /// The size limit of the recovered publications in the reply to `connect`, in bytes. Once the limit is reached, the
+    /// remaining subscriptions get their recovered publications as pushes after the reply.
     private static let connectByteLimit = 1 << 20
 
-    /// Why the server ends a subscription. The raw value is the code in the push. Clients subscribe again if the code
-    /// is 2500 or higher.
+    /// Why the server ends a subscription. The raw value is the code that the client gets in the `unsubscribe` push.
+    /// Clients subscribe again if the code is 2500 or higher.
     enum End: UInt64 {
         case final = 2000
         case insufficientState = 2500
@@ -117,8 +117,8 @@ struct CentrifugoSubscriptions {
     }
 }
 
-/// Commands that wait until the connection, or the subscription to their channel, is set up. The queue is needed
-/// because clients send their next command without waiting for a reply.
+/// A queue of commands that cannot run yet, because `connect` or the subscription to their channel is still in
+/// progress. The queue is needed because clients send their next command without waiting for a reply.
 struct CentrifugoBacklog {
     /// The waiting commands, grouped by topic. Each group waits until the subscription to its topic is set up. The
     /// group with the key nil waits until `connect` has finished.

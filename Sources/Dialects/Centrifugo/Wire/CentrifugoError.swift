@@ -14,8 +14,8 @@ struct CentrifugoError: Error {
         case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
         case tooManyRequests = 111
         case unrecoverablePosition
-        /// The client that answers an RPC (the responder) has failed. Centrifugo reserves codes of 400 and above for
-        /// applications.
+        /// The responder failed to handle an RPC. The responder is the client that answers the RPC. Centrifugo reserves
+        /// codes of 400 and above for applications.
         case responderFailed = 500
         case shutdown = 3001
         case serverError = 3004

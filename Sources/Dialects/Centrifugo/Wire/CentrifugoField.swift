@@ -34,8 +34,8 @@ struct CentrifugoData {
     let bytes: [UInt8]
     let type: ContentType
 
-    /// The data as one line of JSON, because line breaks separate messages. Replacing the line breaks is safe: in JSON,
-    /// a line break can only be white space.
+    /// The data as one line of JSON. Line breaks separate messages on the wire, so they are replaced with spaces. This
+    /// is safe, because JSON allows a line break only as white space.
     var json: [UInt8] { type.json(of: bytes).map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 } }
 }
 

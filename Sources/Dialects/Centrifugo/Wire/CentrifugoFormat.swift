@@ -50,7 +50,8 @@ enum CentrifugoFormat: UInt8 {
             }
         } else {
             parts = frame.split(separator: 0x0A, maxSplits: Self.commandLimit)
-            // If the whole frame is valid JSON, it is one command that spans several lines.
+            // Splitting at line breaks gave several parts. But if the whole frame is valid JSON, it is one command that
+            // spans several lines.
             if parts.count > 1, (try? JSONView(parsing: frame)) != nil { parts = [frame[...]] }
         }
         guard (1...Self.commandLimit).contains(parts.count) else {

@@ -24,7 +24,7 @@ enum CentrifugoPublication {
         ]
     }
 
-    /// The publications of a history or a recovery.
+    /// Converts messages to the list `publications` in the result of a history request or a recovery.
     static func list(_ items: [Sequenced], matching filter: HeaderCondition? = nil) -> CentrifugoField.Value {
         .list(
             items.compactMap { item in
@@ -36,7 +36,8 @@ enum CentrifugoPublication {
     }
 }
 
-/// The `info` data that the application has attached to a connection and to its subscription to a channel.
+/// The two `info` values that the application can set for a client: one for the connection, and one for the client's
+/// subscription to a channel.
 struct CentrifugoInfo {
     var connection: CentrifugoData?
     var channel: CentrifugoData?
@@ -62,8 +63,8 @@ struct CentrifugoInfo {
 }
 
 extension CentrifugoInfo {
-    /// Reads the stored form. Any other input results in an empty value and no error, because clients of other
-    /// protocols can set any presence state.
+    /// Parses the JSON that ``json`` produces. Any other input gives an empty `CentrifugoInfo` instead of an error,
+    /// because clients of other protocols can set any presence state.
     init(json: [UInt8]) {
         do {
             let reader = try CentrifugoReader(json: json)

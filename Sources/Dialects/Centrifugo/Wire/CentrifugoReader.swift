@@ -138,7 +138,7 @@ struct CentrifugoReader {
     }
 
     private func value(_ name: String, _ number: UInt64) -> Value? {
-        // Compare the lengths first, because comparing a key full of combining marks is slow.
+        // Compare the lengths first. Swift compares strings slowly if they contain many Unicode combining marks.
         let member = members.last { $0.key.utf8.count == name.utf8.count && $0.key == name }
         if let view = member?.value { return view.isNull ? nil : .json(view) }
         return records.last { $0.number == number }?.value

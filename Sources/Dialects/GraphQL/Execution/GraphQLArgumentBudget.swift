@@ -1,5 +1,5 @@
-/// Adds up the size of a request's arguments before they are converted. The limit is needed because a small request can
-/// use a large variable or fragment thousands of times.
+/// Limits the total size of a request's arguments before they are converted to the schema's types. The limit is needed
+/// because a small request can use a large variable or fragment thousands of times.
 struct GraphQLArgumentBudget {
     private let variableSizes: [String: Int]
     private(set) var usedBytes = 0

@@ -159,9 +159,10 @@ struct GraphQLCoercion {
         return values
     }
 
-    /// Converts a value from the document.
+    /// Converts a value that is written in the GraphQL document to the given input type.
     ///
-    /// - Parameter variables: `nil` during validation. Variables are then accepted without a check of their values.
+    /// - Parameter variables: the values of the variables. Pass `nil` during validation, to accept every variable
+    ///   without checking its value.
     func literal(
         _ value: GraphQLValue, as type: GraphQLTypeReference, variables: Values?, at location: GraphQLError.Location
     ) throws(GraphQLError) -> GraphQLValue {
@@ -252,7 +253,7 @@ struct GraphQLCoercion {
         case ("Int", .int(let text)): Int32(text) == nil ? nil : value
         case ("Float", .int(let text)), ("Float", .float(let text)): Double(text)?.isFinite == true ? value : nil
         case ("Long", .int(let text)): UInt64(text) == nil ? nil : value
-        // The text of an integer must be valid JSON, which "+1" and "01" are not.
+        // Format the number again, because `UInt64` accepts "+1" and "01", which are not valid JSON numbers.
         case ("Long", .string(let text)): UInt64(text).map { GraphQLValue.int(String($0)) }
         case ("DateTime", .string(let text)): Timestamp.time(text) == nil ? nil : value
         default: nil

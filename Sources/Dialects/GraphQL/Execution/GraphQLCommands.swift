@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Converts fields into commands for the broker.
+/// Converts the root fields of a GraphQL operation into commands for the broker.
 enum GraphQLCommands {
     static func query(_ field: String, _ arguments: GraphQLArguments) throws(GraphQLError) -> Command {
         switch field {
@@ -49,7 +49,7 @@ enum GraphQLCommands {
                     filters: [try arguments.filter("topic")], conditions: try conditions(arguments.object("where")),
                     since: try arguments.since()))
         case "presence":
-            // The filter on event names is empty, so no message matches it. The client receives only presence updates.
+            // `.anyEvent([])` matches no message, so the client receives only presence updates.
             return .subscribe(
                 Command.Subscribe(
                     filters: [TopicFilter(try arguments.topic("topic"))], conditions: [.anyEvent([])],
@@ -136,8 +136,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // For the query `topic`, the field's value is the topic's whole description. For a topic in a list of
-            // topics, the field's value is one property of the description.
+            // The root field `topic` returns the whole description. Any other field, such as `subscribers` of a listed
+            // topic, returns one property of the description.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("the topic description lacks a field")
@@ -159,7 +159,7 @@ extension GraphQLResolved {
 }
 
 extension GraphQLObject {
-    /// Returns the value of one field from a topic's description. The query field `topic` gets the whole description.
+    /// Returns one property of a topic's description. If `field` is `topic`, returns the whole description.
     fileprivate func detail(_ field: String) throws(GraphQLError) -> GraphQLSource {
         if field == "topic" { return .value(.object(self)) }
         return try resolve(field, GraphQLArguments(values: [:]))

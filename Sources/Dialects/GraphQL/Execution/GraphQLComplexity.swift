@@ -1,8 +1,8 @@
 /// Estimates the cost of a request before it is executed.
 ///
 /// A field costs 1, a field that sends a command to the broker costs 10, and a page of history costs 500. The cost of
-/// the fields inside a list is multiplied by the list's maximum length. Lists in introspection are not multiplied,
-/// because the schema fixes their length.
+/// the fields inside a list is multiplied by the list's maximum length. Introspection lists are an exception: their
+/// fields count only once, because the schema determines how long these lists are.
 enum GraphQLComplexity {
     /// The cost of a field that sends a command to the broker.
     static let commandCost = 10

@@ -11,7 +11,7 @@ import Model
 /// the next (§6.2.2).
 struct GraphQLExecution: Sendable {
     let plan: GraphQLPlan
-    /// The object that the operation selects its fields from.
+    /// The root object, on which the operation's top-level fields are resolved.
     private let root: GraphQLObject
     private var replies: [[GraphQLError.PathPart]: Reply] = [:]
     private var errors: [GraphQLError] = []
@@ -29,7 +29,7 @@ struct GraphQLExecution: Sendable {
     /// The maximum number of errors in a response. Additional errors are omitted.
     private static let errorLimit = 100
 
-    /// A command whose reply is needed.
+    /// A command that the broker must answer before a field can be resolved.
     struct PendingCommand: Sendable {
         /// The path of the field in the response.
         let path: [GraphQLError.PathPart]
@@ -44,13 +44,13 @@ struct GraphQLExecution: Sendable {
         case done([UInt8])
     }
 
-    /// - Parameter root: the event of a subscription; `nil` for queries and mutations.
+    /// - Parameter root: for a subscription, the event to resolve the fields on; `nil` for queries and mutations.
     init(_ plan: GraphQLPlan, root: GraphQLObject? = nil) {
         self.plan = plan
         self.root = root ?? (plan.operation.kind == .mutation ? .mutation : .query)
     }
 
-    /// Adds the broker's reply to a command.
+    /// Stores the broker's reply to the pending command for `path`.
     mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
 
     /// Executes as much of the request as the broker's replies so far allow.
@@ -106,7 +106,7 @@ struct GraphQLExecution: Sendable {
         }
     }
 
-    /// A non-nullable field is null, so its parent becomes null (§6.4.4).
+    /// Thrown when a non-nullable field is null. The field's parent then becomes null (§6.4.4).
     private struct NullPropagation: Error {}
 
     private mutating func select(
@@ -156,7 +156,8 @@ struct GraphQLExecution: Sendable {
         }
         let location = group.first.location
         do {
-            // A subscription's arguments were read when it started. They are not read again for each event.
+            // The arguments of a subscription's root field are read once, when the subscription starts. Skip them for
+            // each event.
             let definitions = plan.operation.kind == .subscription && path.isEmpty ? [] : field.arguments
             let arguments = try GraphQLCoercion(schema: RoostSchema.schema).arguments(
                 definitions, given: group.first.arguments, variables: plan.collection.variables, at: location)

@@ -10,7 +10,7 @@ enum GraphQLObject: Sendable {
     case messageEvent(Sequenced)
     case metricsEvent(NodeFigures)
     case presenceEvent(GraphQLPresence)
-    /// A notice sent on a subscription. It carries no event, so the subscription's field is null.
+    /// A notice to a subscriber. A notice carries no event, so the subscription's root field resolves to null.
     case notice
     case topic(TopicDefinition)
     case topicDescription(TopicDescription)
@@ -61,13 +61,14 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the broker's reply to a command. If `isOfObject` is true, all fields of the object share
-    /// one command. Otherwise the command is for this field alone.
+    /// The value comes from the broker's reply to a command. If `isOfObject` is true, the command runs once for the
+    /// object, and several fields read the same reply. Otherwise the command runs for this field alone.
     case ask(Command, isOfObject: Bool = false)
 }
 
 extension GraphQLObject {
-    /// Returns the value of a field, or the command that returns it. The object's type must have the field.
+    /// Returns the value of a field, or the broker command that fetches the value. `field` must exist in the object's
+    /// type.
     func resolve(_ field: String, _ arguments: GraphQLArguments) throws(GraphQLError) -> GraphQLSource {
         switch self {
         case .query:

@@ -48,9 +48,10 @@ struct GraphQLPlan: Sendable {
     /// A key made of the document, the operation name and the variables. Plans with the same key produce the same
     /// results.
     let key: [UInt8]
-    /// The estimated memory of the plan in bytes, for the per-connection limits.
+    /// The plan's estimated memory use in bytes. It counts towards the connection's limits.
     ///
-    /// It is calculated from three sizes: `syntax tree + max(request, expanded arguments)`.
+    /// It is the size of the syntax tree plus the larger of two sizes: the request text, or the arguments with their
+    /// variables expanded.
     let size: Int
 
     /// The approximate size of one token in the syntax tree.

@@ -63,7 +63,8 @@ struct GraphQLValidator {
         }
     }
 
-    /// Checks the types of fragments, and finds cycles (§5.5.2.2). Without cycles, all later passes terminate.
+    /// Checks each fragment's type condition, and rejects cycles of fragments (§5.5.2.2). A cycle would make later
+    /// passes recurse forever.
     private mutating func checkFragments() throws(GraphQLError) {
         var state: [String: Bool] = [:]
         for name in document.fragments.keys.sorted() {
@@ -77,8 +78,8 @@ struct GraphQLValidator {
         }
     }
 
-    /// - Parameter state: an entry for each fragment seen so far. It is false during the fragment's visit, and true
-    ///   afterwards.
+    /// - Parameter state: has an entry for each fragment seen so far: false while the fragment is being visited, and
+    ///   true once the visit has finished.
     private mutating func visit(_ name: String, _ state: inout [String: Bool]) throws(GraphQLError) {
         guard state[name] == nil, let fragment = document.fragments[name] else { return }
         state[name] = false
@@ -182,8 +183,8 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Fragments also count towards the limit on visited fields. One fragment may include thousands of other
-            // fragments, and thousands of fields may use it.
+            // Fragments also count towards the limit on visited fields. Otherwise a request could cause too much work:
+            // thousands of fields could each use a fragment that includes thousands of other fragments.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(

@@ -214,8 +214,8 @@ enum RoostSchema {
 
         """#
 
-    /// The introspection types (GraphQL October 2021 §4.2), with `specifiedByURL` and `isRepeatable`, which common
-    /// tools query.
+    /// The introspection types (GraphQL October 2021 §4.2). They include the fields `specifiedByURL` and
+    /// `isRepeatable`, because common tools ask for them.
     private static let introspection = """
         type __Schema {
           description: String

@@ -121,8 +121,8 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let value: GraphQLValue
     }
 
-    /// Estimates the size in bytes, given the sizes of the variables. Adds 16 bytes for each value, because empty
-    /// values also take time and memory.
+    /// Estimates this value's size in bytes. `variables` gives the size of each variable. Every value, including a
+    /// nested one, counts 16 extra bytes, because even an empty value takes time and memory.
     func size(variables: [String: Int] = [:]) -> Int {
         let content: Int =
             switch self {

@@ -1,7 +1,7 @@
 import Broker
 import JSON
 
-/// An error of a request or of one of its fields, as in the response's `errors` (GraphQL October 2021 §7.1.2).
+/// An entry in the response's `errors` (GraphQL October 2021 §7.1.2). It concerns the whole request or one field.
 struct GraphQLError: Error, Equatable, Sendable {
     /// One sentence for the user.
     let message: String
@@ -42,7 +42,7 @@ struct GraphQLError: Error, Equatable, Sendable {
         self.code = code
     }
 
-    /// Creates the error for a field that the broker refused.
+    /// Creates an error from the broker's refusal of a command.
     init(_ refusal: Refusal, at location: Location?, path: [PathPart]) {
         message = refusal.sentence
         locations = location.map { [$0] } ?? []

@@ -11,8 +11,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
-    /// The maximum number of fields and fragments that one pass over a request may visit. This limit covers the work
-    /// that ``complexity`` does not count: lists in introspection, and fields that are repeated or skipped.
+    /// The maximum number of fields and fragments that one pass over a request may visit. ``complexity`` alone does not
+    /// bound this work, because it ignores repeated fields, skipped fields and the length of introspection lists.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
     /// The maximum length of a name or an alias.
@@ -21,7 +21,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let argumentBytes = 4 << 20
     /// The maximum number of list items in all variables. Lists inside a value of type `JSON` do not count.
     static let listItems = 100_000
-    /// The maximum number of fields and fragments in a subscription. It is low because they are visited for each event.
+    /// The maximum number of fields and fragments in a subscription. The limit is low, because the node processes all
+    /// of them again for each event.
     static let subscriptionSelections = 100
     /// How many times a subscription may select the same field under different aliases. Without this limit, a client
     /// could make each event contain many copies of the published message.

@@ -165,7 +165,8 @@ struct GraphQLScanner {
         }
     }
 
-    /// Scans four hexadecimal digits, or 1 to 6 in braces (later drafts of §2.9.4).
+    /// Scans the digits of a `\u` escape: either four hexadecimal digits, or 1 to 6 digits in braces. The form with
+    /// braces comes from later drafts of §2.9.4.
     private mutating func codeUnit(_ at: GraphQLError.Location) throws(GraphQLError) -> UInt32 {
         var value: UInt32 = 0
         var count = 0
@@ -206,8 +207,8 @@ struct GraphQLScanner {
         }
     }
 
-    /// BlockStringValue() in §2.9.4: removes the common indentation of all lines but the first, and blank lines at both
-    /// ends.
+    /// Implements BlockStringValue() from §2.9.4. Removes the common indentation from every line except the first. Also
+    /// removes leading and trailing blank lines.
     static func dedented(_ raw: [String]) -> String {
         func indent(_ line: String) -> Int { line.unicodeScalars.prefix { $0 == " " || $0 == "\t" }.count }
         func isBlank(_ line: String) -> Bool { line.unicodeScalars.allSatisfy { $0 == " " || $0 == "\t" } }

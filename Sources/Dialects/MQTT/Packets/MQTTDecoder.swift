@@ -62,7 +62,7 @@ package struct MQTTDecoder {
         let level = try body.u8()
         isBridge = level == 0x83 || level == 0x84
         let named = MQTTVersion(rawValue: isBridge ? level - 0x80 : level)
-        // If the version is unknown, the refusal is sent in the MQTT 5 format.
+        // A client with an unknown version is refused below. Use the MQTT 5 format for that refusal.
         version = named ?? .v5
         guard let named, (named == .v31) == (name == "MQIsdp") else {
             throw MQTTFailure(.unsupportedVersion, "the protocol must be MQTT 3.1, 3.1.1 or 5.0")
@@ -79,7 +79,7 @@ extension MQTTFieldReader {
     fileprivate mutating func packet(
         _ kind: MQTTPacket.Kind, firstByte: UInt8, _ version: MQTTVersion
     ) throws(MQTTFailure) -> MQTTPacket {
-        // An MQTT 3.1 client sets the DUP flag in every packet that it resends.
+        // Ignore the DUP flag in MQTT 3.1, where a client sets it in any type of packet that it resends.
         let hasValidFlags = (version == .v31 ? firstByte & ~8 : firstByte) == kind.firstByte
         switch kind {
         case .publish: return .publish(try publish(flags: firstByte, version))
@@ -133,8 +133,8 @@ extension MQTTFieldReader {
     ) throws(MQTTFailure) -> MQTTPacket.Publish? {
         let properties = try properties(version, allowing: MQTTProperty.ofWill)
         let topic = try topicName()
-        // By default, a mosquitto bridge has a will message for a topic under `$SYS`. In Roost, `$SYS` is read-only.
-        // Accept the bridge, and drop its will message.
+        // By default, a mosquitto bridge sets a will message on a `$SYS` topic, but `$SYS` is read-only in Roost.
+        // Accept the bridge anyway, and drop its will message.
         if isBridge, topic.hasPrefix("$SYS/") {
             _ = try binary()
             return nil

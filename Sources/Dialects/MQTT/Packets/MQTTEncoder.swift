@@ -7,7 +7,8 @@ struct MQTTEncoder {
     let version: MQTTVersion
     /// The largest packet that the client accepts, in bytes.
     let packetLimit: Int
-    /// The client's Request Problem Information; nil if it sent none.
+    /// Whether the client wants Reason Strings, according to the property Request Problem Information in CONNECT; nil
+    /// if CONNECT lacks that property.
     let wantsReasons: Bool?
 
     /// - Parameter properties: the properties of the client's CONNECT.
@@ -28,13 +29,13 @@ struct MQTTEncoder {
         return explained(.connack, [0, code], sentence) ?? packet(.connack, [0, code], MQTTProperties())
     }
 
-    /// Encodes DISCONNECT; nil before MQTT 5, where only clients send it.
+    /// Encodes DISCONNECT. Returns nil for MQTT 3.1 and 3.1.1, in which only clients may send DISCONNECT.
     func disconnect(_ reason: MQTTReason, sentence: String?) -> [UInt8]? {
         guard version == .v5 else { return nil }
         return explained(.disconnect, [reason.rawValue], sentence) ?? packet(.disconnect, [reason.rawValue], nil)
     }
 
-    /// Encodes a DISCONNECT that names other servers (§4.11); nil before MQTT 5.
+    /// Encodes a DISCONNECT that redirects the client to other servers (§4.11). Returns nil for MQTT 3.1 and 3.1.1.
     func redirection(to servers: [String]) -> [UInt8]? {
         var properties = MQTTProperties()
         if !servers.isEmpty { properties.append(.serverReference, text: servers.joined(separator: " ")) }

@@ -47,7 +47,7 @@ package enum MQTTPacket: Equatable {
     }
 }
 
-/// The versions of the protocol, by their level in CONNECT.
+/// The MQTT versions. Each raw value is the protocol level in CONNECT.
 package enum MQTTVersion: UInt8, Sendable {
     case v31 = 3
     case v311 = 4

@@ -21,11 +21,11 @@ struct MQTTProperties: Equatable {
 
     init() {}
 
-    /// Reads the length and the properties.
+    /// Reads the total length of the properties, and then the properties themselves.
     ///
     /// - Parameters:
     ///   - allowed: the properties that the packet may have, in addition to user properties.
-    ///   - otherwise: the reason code for any other property.
+    ///   - otherwise: the reason code to fail with if the packet has any other property.
     init(
         from reader: inout MQTTFieldReader, allowing allowed: [MQTTProperty], otherwise: MQTTReason = .protocolError
     ) throws(MQTTFailure) {
@@ -64,7 +64,7 @@ struct MQTTProperties: Equatable {
         append(property, .number(UInt32(clamping: number)))
     }
 
-    /// Appends a string, unless it is not valid in MQTT.
+    /// Appends a string property. Does nothing if `text` is not a valid MQTT string.
     mutating func append(_ property: MQTTProperty, text: String) {
         if String(mqtt: text.utf8) != nil { append(property, .bytes(Array(text.utf8))) }
     }
@@ -120,7 +120,8 @@ enum MQTTProperty: UInt8 {
     case subscriptionIDsAvailable = 0x29
     case sharedSubscriptionsAvailable = 0x2A
 
-    /// The properties of a message that reach its subscribers unchanged, in addition to user properties.
+    /// The properties that the node forwards unchanged from the publisher to subscribers. User properties are forwarded
+    /// too, but are not in this list.
     static let forwarded: [MQTTProperty] = [.payloadFormat, .contentType, .responseTopic, .correlationData]
     static let ofPublish = forwarded + [.messageExpiry, .topicAlias]
     static let ofWill = forwarded + [.messageExpiry, .willDelay]

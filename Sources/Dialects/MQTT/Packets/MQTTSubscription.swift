@@ -42,15 +42,16 @@ package struct MQTTSubscription: Equatable {
         guard !options.isNoLocal else { throw .violation("a shared subscription must not have the option No Local") }
     }
 
-    /// The subscription with the options No Local and Retain As Published, which a bridge expects. Without No Local,
-    /// the bridge would get its own messages back and forward them in a loop.
+    /// A copy of this subscription with No Local and Retain As Published turned on, as a bridge expects. Without No
+    /// Local, the bridge would get its own messages back and forward them in a loop.
     var bridged: MQTTSubscription {
         var copy = self
         copy.options = Options(flags: options.flags | 4 | 8, identifier: options.identifier)
         return copy
     }
 
-    /// Translates a valid filter for the broker. Returns nil if it has wildcards and is too long.
+    /// Converts a valid MQTT filter to the broker's subscription id. Returns nil if the filter has wildcards and is too
+    /// long.
     static func id(of text: String) -> ConsumerSubscription.ID? {
         let (group, filter) = split(text)
         do throws(TopicNameError) {

@@ -3,8 +3,8 @@ import Model
 
 /// The head of a request to Pusher's HTTP API, with a valid signature.
 ///
-/// The signature covers a hash of the body, not the body itself. So the node checks the signature before it reads the
-/// body.
+/// The signature covers only a hash of the body, which the client sends in the query parameter `body_md5`. The node can
+/// therefore check the signature before it reads the body.
 package struct PusherSignedRequest: Sendable {
     package let app: PusherApp
     private let method: String
@@ -25,7 +25,8 @@ package struct PusherSignedRequest: Sendable {
     ) throws(PusherError) {
         let parameters = Dictionary(query.map { ($0.name.lowercased(), $0.value) }) { first, _ in first }
         guard parameters.count == query.count else { throw .invalid("each query parameter may occur only once") }
-        // Pusher's Python library omits `/apps/ID` from the path of the request that terminates a user's connections.
+        // The path may lack `/apps/ID`: Pusher's Python library omits it when it asks to terminate a user's
+        // connections.
         let id = segments.first == "apps" ? segments.dropFirst().first : nil
         if let id, apps[id: id] == nil { throw PusherError(status: 404, "no app has this id") }
         guard let app = apps[key: parameters["auth_key"] ?? ""], id ?? app.settings.id == app.settings.id else {

@@ -17,7 +17,7 @@ package struct PusherTrigger: Sendable {
     /// The maximum number of channels that one event can be sent to.
     private static let channelLimit = 100
 
-    /// Parses the body of `events`.
+    /// Parses the body of a request to `POST /apps/ID/events`.
     init(event: JSONView, of app: PusherApp) throws(PusherError) {
         isBatch = false
         guard let channels = event["channels"], !channels.isNull else {
@@ -30,7 +30,7 @@ package struct PusherTrigger: Sendable {
         try add(event, to: channels.elements(), of: app)
     }
 
-    /// Parses the body of `batch_events`.
+    /// Parses the body of a request to `POST /apps/ID/batch_events`.
     init(batch body: JSONView, of app: PusherApp) throws(PusherError) {
         isBatch = true
         let limit = app.settings.limits.batchEvents
@@ -59,9 +59,9 @@ package struct PusherTrigger: Sendable {
         }
     }
 
-    /// The body of the response.
+    /// Returns the body of the response.
     ///
-    /// - Parameter states: one for each entry.
+    /// - Parameter states: the state of each entry's channel, one for each element of `entries`.
     package func response(_ states: [PusherChannelState]) -> [UInt8] {
         guard entries.contains(where: { !$0.attributes.isEmpty }) else { return PusherResponses.empty }
         return isBatch ? PusherResponses.batch(states) : PusherResponses.channels(states)

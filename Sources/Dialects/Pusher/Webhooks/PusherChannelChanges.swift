@@ -18,11 +18,11 @@ struct PusherChannelChanges {
     /// The webhook events for clients that have left, each with the time at which it is due. They are delayed in case
     /// the client returns.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The delayed webhook events for clients that have left, in order. An entry is valid only if `held` still lists
-    /// the event with the same deadline.
+    /// The delayed webhook events for clients that have left, oldest first. An entry is stale, and is skipped, unless
+    /// `held` has the same event with the same deadline.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The latest subscription count of each channel that has many subscriptions. These counts are not reported at
-    /// once, but all together at the time `countsDue`.
+    /// The latest subscription count of each channel that has many subscriptions. These counts are collected here, and
+    /// are reported together at the time `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 
@@ -36,7 +36,7 @@ struct PusherChannelChanges {
 
     init(apps: [PusherApp]) { self.apps = apps }
 
-    /// Returns the changes to report at once.
+    /// Processes a presence event, and returns the changes that must be reported without delay.
     mutating func apply(_ event: PresenceEvent, at now: MonotonicTime) -> [Change] {
         guard event.key.scope.kind == .subscribers || event.isNewUser || event.departedUser != nil else { return [] }
         for app in apps {

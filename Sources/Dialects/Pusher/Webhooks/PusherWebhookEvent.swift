@@ -8,7 +8,8 @@ package struct PusherWebhookEvent: Hashable, Sendable {
     let app: String
     package let channel: String
     package let user: String?
-    /// Whether the channel needs no signature, so that anybody with the app's key can cause the event.
+    /// Whether the event belongs to a public channel. Anybody with the app's key can cause such an event, because
+    /// subscribing needs no signature.
     let isPublic: Bool
     var clientEvent: ClientEvent?
     var subscriptionCount: Int?
@@ -34,7 +35,8 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         isPublic = channel.kind == .public
     }
 
-    /// For an arrival, the matching departure. For a departure, the matching arrival. For all other events, nil.
+    /// The event that undoes this one: `channelOccupied` and `channelVacated` undo each other, and so do `memberAdded`
+    /// and `memberRemoved`. For all other events, nil.
     var opposite: PusherWebhookEvent? {
         var opposite = self
         switch kind {
@@ -47,7 +49,7 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         return opposite
     }
 
-    /// Identifies an arrival or a departure. It is the same on all nodes.
+    /// A hash that identifies the event for a client's arrival or departure. All nodes compute the same value.
     var fingerprint: UInt64 {
         let hash = sha256(Array("\(kind.rawValue)/\(app)/\(channel)/\(user ?? "")".utf8))
         return hash.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }

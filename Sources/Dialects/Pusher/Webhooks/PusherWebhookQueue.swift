@@ -13,8 +13,8 @@ struct PusherWebhookQueue {
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// How long a failed request is retried, counted from the time of its first event. After that, its events are
-    /// dropped.
+    /// How long a failed request is retried, counted from the time when its first event was queued. After that, the
+    /// request's events are dropped.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
@@ -61,7 +61,7 @@ struct PusherWebhookQueue {
 
     init(app: PusherApp) { self.app = app }
 
-    /// Whether a request is in flight or can be sent without waiting for a retry.
+    /// Whether a request is in flight or is ready to be sent. A failed request that waits for its retry does not count.
     var isBusy: Bool { batch.map { $0.due == nil } ?? (publicEvents.bytes + signedEvents.bytes > 0) }
 
     /// Returns false if the queue is full.
@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The batch's retry period starts at the time of its first entry. Events of non-public channels come first, so
-        // that an older event of a public channel cannot shorten their retry period.
+        // The batch's retry period starts when the first element of `entries` was queued. `entries` lists the events of
+        // non-public channels first, so that an older public event cannot make them expire early.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,15 +14,17 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that another node has yet to send, by fingerprint. This node sends them if that node stops. An event
-    /// is removed when that node reports it as done (delivered or dropped).
+    /// The events that the sender (the oldest node) has yet to send, by fingerprint. This node keeps them in case it
+    /// becomes the sender. An event is removed when the sender reports it as delivered or dropped.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// The departures that this node reported only because it lost contact with the clients' node.
+    /// The departures that this node reported only because it lost contact with the node that the clients were
+    /// connected to.
     ///
-    /// If the cause was a network partition, the clients reappear later, and this node must report their return. No
-    /// other node will do so, because the nodes on the other side of the partition never saw the clients leave.
+    /// If the cause was a network partition, the clients reappear when it heals, and this node must report their
+    /// return. The nodes on the other side of the partition will not report it, because they never saw the clients
+    /// leave.
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
@@ -86,7 +88,7 @@ package struct PusherWebhooks {
         // the node in charge of webhooks has already delivered or dropped.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
         // An arrival replaces the matching departure, and vice versa. If this node later takes over sending the
-        // webhooks, it must report only the latest of the two events.
+        // webhooks, it must report only the newer of the two events.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
@@ -129,8 +131,8 @@ private struct RecentValues<Value> {
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The keys in the order of their insertion. An entry is valid only if `values` still has its key with the same
-    /// expiry.
+    /// The keys in the order of their insertion. An entry is stale, and is skipped, unless `values` has the same key
+    /// with the same expiry.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
