@@ -1,8 +1,8 @@
 import Foundation
 import NIOCore
 
-/// A client for a cluster. If its node fails, it connects to another one, resumes all subscriptions, and sends
-/// unacknowledged messages again.
+/// A client for a cluster. If the current node fails, the client connects to another node, resumes all subscriptions,
+/// and sends unacknowledged messages again.
 ///
 /// ```swift
 /// let roost = try RoostClient("ws://127.0.0.1:6336", "ws://127.0.0.1:6338")
@@ -30,12 +30,13 @@ public final class RoostClient: Sendable {
         public init() {}
     }
 
-    /// The default timeout of a publish. It is shorter than the 5 minutes during which nodes deduplicate message ids.
+    /// The default timeout of a publish. Nodes detect duplicate message ids for 5 minutes. The timeout is shorter, so
+    /// that all retries fall within that time.
     public static let publishTimeout = Duration.seconds(240)
-    /// The client adds this time to a request's timeout, so that the node's timeout error arrives before the client
-    /// gives up.
+    /// How much longer than a request's timeout the client waits. This gives the node's timeout error time to arrive
+    /// before the client gives up.
     private static let requestGrace = Duration.seconds(5)
-    /// The maximum number of notices buffered for a reader. The oldest are dropped.
+    /// The maximum number of notices buffered for a reader. When the buffer is full, the oldest notice is dropped.
     private static let noticeLimit = 1_000
 
     let driver: Driver
@@ -129,10 +130,10 @@ public final class RoostClient: Sendable {
     ///   - event: the event's name. Default: `new-message`.
     ///   - key: the row's key, if the topic is a table.
     ///   - timeToLive: how long the message remains deliverable.
-    ///   - messageID: your own id for the message. Set it if you may publish the message again after an error or a
-    ///     restart.
+    ///   - messageID: your own id for the message. Set it if you might publish the message again after an error or a
+    ///     restart, so that nodes can detect the duplicate.
     ///   - timeout: how long the client tries to publish. With a timeout above 5 minutes, the message may arrive twice.
-    /// - Throws: a ``RoostError``. To publish the message again, use its ``RoostError/messageID``.
+    /// - Throws: a ``RoostError``. To retry, pass the error's ``RoostError/messageID`` as `messageID`.
     @discardableResult
     public func publish(
         _ topic: String, _ message: some Encodable & Sendable, acknowledgement: Acknowledgement = .accepted,
@@ -148,8 +149,8 @@ public final class RoostClient: Sendable {
     /// Publishes a message like ``publish(_:_:acknowledgement:event:key:timeToLive:messageID:timeout:)``, but returns
     /// before it is sent. Messages from one task are sent in order.
     ///
-    /// - Throws: ``RoostError/Code/invalidMessage`` if the message cannot be encoded as JSON. ``Publication/published``
-    ///   throws all other errors.
+    /// - Throws: ``RoostError/Code/invalidMessage`` if the message cannot be encoded as JSON. Any other error is thrown
+    ///   later, when you await ``Publication/published``.
     public func enqueue(
         _ topic: String, _ message: some Encodable & Sendable, acknowledgement: Acknowledgement = .accepted,
         event: String? = nil, key: String? = nil, timeToLive: Duration? = nil, messageID: String? = nil,
@@ -197,13 +198,13 @@ public final class RoostClient: Sendable {
     /// Joins a queue group. Each message goes to one member of the group.
     ///
     /// Call ``Subscription/acknowledge(_:)`` when you have processed a message. A message that is not acknowledged in
-    /// time goes to another member. A client can either join one group of a topic or subscribe to the topic, but not
-    /// both.
+    /// time goes to another member. A client can join only one group per topic, and cannot subscribe to that topic at
+    /// the same time.
     ///
     /// - Parameters:
     ///   - acknowledges: whether messages must be acknowledged. If `false`, a message counts as processed as soon as
     ///     the node has sent it to a member.
-    ///   - acknowledgementTimeout: how long processing a message may take. Default: 30 seconds.
+    ///   - acknowledgementTimeout: how long you have to process a message. Default: 30 seconds.
     public func consume(
         _ topic: String, group: String, acknowledges: Bool = true, acknowledgementTimeout: Duration? = nil
     ) async throws -> Subscription {
@@ -264,7 +265,7 @@ public final class RoostClient: Sendable {
     /// Calls `answer` for each request on a topic, and sends its result as the reply. This continues until you call
     /// ``Responder/stop()`` or close the client.
     ///
-    /// Return `nil` if you have sent all replies with ``IncomingRequest/reply(_:)``. If the function throws an error,
+    /// Return `nil` from `answer` if you have sent all replies with ``IncomingRequest/reply(_:)``. If `answer` throws,
     /// the request fails with ``RoostError/Code/responderFailed`` and the error's description.
     @discardableResult
     public func respond<Answer: Encodable & Sendable>(
@@ -286,7 +287,7 @@ public final class RoostClient: Sendable {
 
     // MARK: Topics
 
-    /// Returns stored messages: the newest ones, those after `since`, or those before a message.
+    /// Returns stored messages: the newest ones, those after `since`, or those that precede the message `before`.
     ///
     /// - Parameters:
     ///   - until: the latest message timestamp to include.
@@ -340,7 +341,7 @@ public final class RoostClient: Sendable {
     /// - Parameters:
     ///   - filter: a wildcard that the topics must match.
     ///   - limit: the maximum number of topics. Default: 1,000.
-    ///   - after: returns only topics after this name.
+    ///   - after: a topic name. Only topics that sort after this name are listed.
     public func listTopics(
         filter: String? = nil, limit: Int? = nil, after: String? = nil
     ) async throws -> JSONValue {
@@ -366,8 +367,8 @@ public final class RoostClient: Sendable {
     /// Calls any other method of the protocol, and returns the `data` of the response.
     ///
     /// - Parameters:
-    ///   - isSentOnce: `true` if the call must not be sent again when the connection ends. It then fails with
-    ///     ``RoostError/Code/disconnected``.
+    ///   - isSentOnce: `true` if the call must not be sent again after a reconnect. If the connection ends before the
+    ///     response arrives, such a call fails with ``RoostError/Code/disconnected``.
     ///   - timeout: the timeout of the call. Default: ``Options/timeout``.
     public func call(
         _ method: String, _ attributes: JSONValue = [:], isSentOnce: Bool = false, timeout: Duration? = nil

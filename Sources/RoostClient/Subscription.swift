@@ -16,17 +16,18 @@ import Synchronization
 public final class Subscription: AsyncSequence, Sendable {
     public typealias Element = Event
 
-    /// The maximum number of presence updates buffered for a reader. The oldest are dropped.
+    /// How many unread items `gaps` and `presence` each buffer. When a buffer is full, its oldest item is dropped.
     private static let changeLimit = 1_000
 
     /// The topic or wildcard.
     public let topic: String
     /// Ranges of messages that will not arrive. Each gap is reported after you have read the messages before it.
     public let gaps: AsyncStream<Gap>
-    /// The topic's members: first the whole list, then every change. Yields nothing unless you subscribed with
-    /// `presence`.
+    /// The clients that are present in the topic (its members). Yields the whole list first, then every change. Yields
+    /// nothing unless you subscribed with `presence`.
     public let presence: AsyncStream<Presence>
-    /// Yields the list of typing members whenever it changes. Yields nothing unless you subscribed with `presence`.
+    /// Yields the members who are typing, whenever that list changes. Yields nothing unless you subscribed with
+    /// `presence`.
     public let typing: AsyncStream<[Member]>
 
     let reader: Driver.Reader
@@ -60,10 +61,12 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(inbox.cursors, of: topic) }
 
-    /// True if the node still had all requested messages when the subscription started, or when it last resumed.
+    /// True if none of the messages that you asked for was missing on the node. The value is set when the subscription
+    /// starts, and again each time it resumes.
     public var isRecovered: Bool { inbox.isRecovered }
 
-    /// How many requested messages were no longer available when the subscription started, or when it last resumed.
+    /// How many of the messages that you asked for were no longer available. The value is set when the subscription
+    /// starts, and again each time it resumes.
     public var missed: Int { inbox.missed }
 
     /// Ends the subscription. Unread messages are dropped.
@@ -78,8 +81,8 @@ public final class Subscription: AsyncSequence, Sendable {
         try await client.driver.sendAckOrReply("ack", ["ackId": .text(id)], on: event.connection)
     }
 
-    /// Sets the state that other members see: any JSON value of at most 1 KiB. The client resends the state after
-    /// switching nodes.
+    /// Sets your presence state, which the topic's other members see. It can be any JSON value of at most 1 KiB. The
+    /// client sends the state again after it switches to another node.
     public func setPresence(_ state: some Encodable & Sendable) async throws {
         try await throwIfEnded()
         let (topic, state) = (topic, try JSONValue(encoding: state))
@@ -90,8 +93,8 @@ public final class Subscription: AsyncSequence, Sendable {
         }
     }
 
-    /// Reports that the user has started or stopped typing. The typing indicator clears after 8 seconds or with the
-    /// user's next message.
+    /// Reports that the user has started or stopped typing. The typing indicator clears after 8 seconds, or when the
+    /// user publishes the next message.
     /// - Throws: ``RoostError/Code/closed`` if the subscription has ended.
     public func setTyping(_ isTyping: Bool = true) async throws {
         try await throwIfEnded()
@@ -122,7 +125,7 @@ public final class Subscription: AsyncSequence, Sendable {
 
 /// A message that is being published. Its result can be awaited.
 public struct Publication: Sendable {
-    /// The message's id. To avoid a duplicate, use this id when you publish the message again.
+    /// The message's id. If you retry the publish, pass this id so that the retry does not create a duplicate.
     public let messageID: String
     let isFireAndForget: Bool
     let call: PendingCall
@@ -133,8 +136,8 @@ public struct Publication: Sendable {
     public var published: Published {
         get async throws {
             do {
-                // There is no response, so wait for the socket write instead. Otherwise a fast caller could exhaust
-                // memory.
+                // A fire-and-forget publish gets no response, so wait until it is written to the socket. Without this
+                // wait, a fast publisher could exhaust memory.
                 if isFireAndForget { try await call.sent() }
                 return Published(json: isFireAndForget ? [:] : try await call.value ?? [:])
             } catch var error as RoostError {
@@ -156,7 +159,7 @@ public struct Responder: Sendable {
     public func stop() async { await driver.step(.unsubscribe(id)) }
 }
 
-/// A request that this client answers.
+/// A request that this client has received as a responder.
 public struct IncomingRequest: Sendable {
     private let frame: JSONValue
     private let address: JSONValue

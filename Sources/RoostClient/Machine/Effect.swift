@@ -15,18 +15,18 @@ package struct SubscriberID: Hashable, Comparable, Sendable {
 
 /// An action that the state machine asks its driver to take. Effects are executed in order.
 package enum Effect: Sendable {
-    /// Connect to a node. The driver fetches a token, reports `dialing` to the machine, and opens a WebSocket. It then
-    /// reports `opened` on success, or `closed` on failure.
+    /// Connect to a node. The driver fetches a token, reports `dialing` to the machine, and opens a WebSocket. Finally,
+    /// the driver reports `opened` on success, or `closed` on failure.
     case connect(NodeURL)
-    /// Close the socket, and send no more inputs for it.
+    /// Close the socket, and report no more events from that socket to the machine.
     case disconnect
     /// Send a text frame.
     case send([UInt8])
-    /// Fetch a token, then send the input `authenticate`.
+    /// Fetch a token, then pass it to the machine as the input `authenticate`.
     case renewToken
     /// Return the result of a call. `nil` means that the call has no value.
     case completeCall(CallID, Result<JSONValue?, RoostError>)
-    /// Deliver a part of the reply to a request.
+    /// Deliver one part of a multi-part reply to the call that made the request.
     case reply(CallID, JSONValue)
     /// Deliver a message or another update to a subscriber.
     case deliver(SubscriberID, Delivery)
@@ -54,8 +54,8 @@ package enum Delivery: Sendable {
 package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// The cursor of a table is reset to these offsets. They may be lower than before if the client has reconnected to
-    /// a node that still lacks some row versions. That node sends the versions once it has them.
+    /// The subscriber's cursor for a table is replaced with these offsets. The cursor can move back after a reconnect,
+    /// because the new node may still lack some row versions. That node sends the missing versions once it has them.
     case replaced(topic: String, Offsets)
     /// These partitions are removed from the cursor.
     case removed(topic: String, partitions: [String])

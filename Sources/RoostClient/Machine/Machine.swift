@@ -12,20 +12,20 @@ package struct Machine {
         case setNodes([NodeURL])
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
-        /// Enqueues an ack or a reply. It is sent only on `connection`, because the id of a delivery or request is
-        /// valid only on the connection that received it.
+        /// Enqueues an ack for a message, or a reply to a request. `connection` is the connection on which the message
+        /// or request arrived. Its id is valid only there, so the ack or reply is never sent on another connection.
         case ackOrReply(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, SubscriberID, topic: String, SubscriptionOptions)
         case unsubscribe(SubscriberID)
-        /// The reader is too slow. The subscription receives no messages until `unpause`.
+        /// Pauses a subscriber because the application reads its messages too slowly. Delivery resumes with `unpause`.
         case pause(SubscriberID)
         case unpause(SubscriberID)
         /// Sets this client's presence state in a topic, now and after each reconnect.
         case setPresence(CallID, topic: String, JSONValue)
         /// Drops a call whose task was cancelled.
         case cancel(CallID)
-        /// Sends a new token to the node. If the client is disconnected because its previous token was refused, the
-        /// client reconnects.
+        /// Sends a new token to the node. If the node refused the previous token and the client is therefore
+        /// disconnected, the client reconnects.
         case authenticate(String?)
         /// Whether the client has a token provider.
         case canRenewToken(Bool)
@@ -44,7 +44,7 @@ package struct Machine {
     package struct RequestOptions: Sendable {
         /// Whether the request is sent at most once.
         package var isSentOnce = false
-        /// Whether the node sends no response.
+        /// Whether the request is sent without expecting a response.
         package var isFireAndForget = false
         /// The timeout. `nil` means the client's timeout.
         package var timeout: Duration?
@@ -73,7 +73,7 @@ package struct Machine {
         case connectTimeout, checkHeartbeat, connect, renewToken, discoverNodes, checkTimeouts
     }
 
-    /// The maximum delay before the first reconnect. It doubles with each failure.
+    /// The maximum delay before the first attempt to reconnect. This maximum doubles after each failed attempt.
     private static let baseReconnectDelay = Duration.milliseconds(200)
     /// The upper limit of the reconnect delay. It also limits a delay that a node requests.
     private static let maxReconnectDelay = Duration.seconds(15)
@@ -81,12 +81,14 @@ package struct Machine {
     /// may be unreachable from this client.
     private static let connectTimeout = Duration.seconds(10)
     private static let discoveredConnectTimeout = Duration.seconds(2)
-    /// The client pings a node that has been silent for this long. It disconnects after twice this time.
+    /// If a node is silent for this long, the client pings it. If the silence lasts twice as long, the client
+    /// disconnects.
     private static let pingInterval = Duration.seconds(15)
     /// The reconnect delay returns to its minimum once a connection has lasted this long.
     private static let backoffResetAfter = Duration.seconds(5)
     /// The minimum time between token renewals. The client renews its token when the node warns that the token expires
-    /// soon. With short-lived tokens, this warning comes immediately, so the client would otherwise renew in a loop.
+    /// soon. A short-lived token triggers this warning immediately, so without a minimum the client would renew in a
+    /// loop.
     private static let minRenewalInterval = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discoveryInterval = Duration.seconds(30)
@@ -118,8 +120,8 @@ package struct Machine {
     private var connectedAt: Duration?
     private var renewedAt = Duration.zero - Machine.minRenewalInterval
     private var failures = 0
-    /// A sentence about the last failed connection, to append to timeout errors. It starts with a space, and is empty
-    /// while there is a session.
+    /// A sentence that describes the last connection failure. It is appended to timeout errors, so it starts with a
+    /// space. Empty while there is a session.
     private var lastFailure = ""
     private var requestedDelay: Duration?
 
@@ -372,7 +374,8 @@ package struct Machine {
 
     // MARK: The session
 
-    /// Resumes subscriptions and requests once the session has started and the node has accepted the token, if any.
+    /// Resumes subscriptions and requests. Does nothing until the node has started the session and, if the client sent
+    /// a token, accepted that token.
     private mutating func startSession() {
         guard !context.isConnected, let session, !isAuthenticating else { return }
         if session["authenticateWithinMs"] != nil {
@@ -416,11 +419,12 @@ package struct Machine {
         }.view
     }
 
-    /// Handles a token that was refused or could not be fetched. Pending calls fail. With a fixed token, the client
-    /// then waits for a new token. With a token provider, the client reconnects and fetches another token.
+    /// Handles an authentication failure: the node refused the token, or the token could not be fetched. A client with
+    /// a fixed token waits until the application sets a new one. A client with a token provider reconnects and fetches
+    /// another token.
     ///
-    /// There is one exception. If the token provider failed (`code` is 1006) and the client has been connected before,
-    /// the client treats the failure as an outage, and pending calls keep waiting.
+    /// Pending calls fail, with one exception. If the token provider failed (`code` is 1006) and the client has been
+    /// connected before, the client treats the failure as an outage, and pending calls keep waiting.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { context.reportError(error) } else { failAllPending(error) }

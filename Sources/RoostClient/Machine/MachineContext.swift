@@ -2,8 +2,8 @@ import JSON
 
 /// The state that all parts of the state machine share: the time, the requests to the node, and the effects.
 struct MachineContext {
-    /// How many of its previous session ids the client remembers. After a reconnect, a topic's member list may still
-    /// contain the client's old session, and the client hides that entry.
+    /// How many ids of its previous sessions the client remembers. After a reconnect, a topic's member list may still
+    /// show the client's old session. The client uses these ids to recognize and hide such entries.
     private static let maxPreviousSessions = 100
 
     var now = Duration.zero

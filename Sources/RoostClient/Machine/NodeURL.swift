@@ -8,12 +8,13 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
     let host: String
     /// The port. The default is 80, or 443 with TLS.
     let port: UInt16
-    /// The path, which ends with `/live`, and the query.
+    /// The path and the query string. The path ends with `/live`.
     let target: String
 
     private static func defaultPort(_ isSecure: Bool) -> UInt16 { isSecure ? 443 : 80 }
 
-    /// Parses an address from the caller. Accepts `http` for `ws`, and appends `/live` to the path.
+    /// Parses an address that the application has passed in. Treats `http` as `ws` and `https` as `wss`. Appends
+    /// `/live` to the path if it is missing.
     package init(_ address: String) throws(RoostError) {
         guard let url = Self(parsing: address) else {
             throw RoostError(.invalidMessage, Self.invalidAddressMessage(for: address))
@@ -100,8 +101,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let scope = Scope(url.host)
             return scope == .anywhere || scope == Scope(host) ? url : nil
         }
-        // A private address that belongs to no node is probably a load balancer. If the client is connected to such an
-        // address, return no URLs, so that the client keeps using the load balancer.
+        // If the client is connected to a private address that is not the address of any node, it is probably behind a
+        // load balancer. Return no URLs then, so that the client keeps using the load balancer.
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

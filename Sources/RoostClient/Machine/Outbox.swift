@@ -24,7 +24,7 @@ struct Request {
     let deadline: Duration
     /// Whether the request is sent at most once.
     let isSentOnce: Bool
-    /// Whether the node sends no response.
+    /// Whether the request is sent without expecting a response.
     let isFireAndForget: Bool
     /// How many connections have dropped while the request was in flight.
     var failedAttempts = 0
@@ -38,13 +38,13 @@ struct Request {
 /// One bad request could make every node close the connection. If the client kept resending it, no other request would
 /// succeed. The client finds the bad request as follows:
 ///
-/// 1. When a connection drops, each request in flight counts one failed attempt.
+/// 1. When a connection drops, the client counts one failed attempt for each request in flight.
 /// 2. After `isolateAfterAttempts` failed attempts, a request is sent alone. From then on, only the bad request keeps
 ///    failing.
 /// 3. After `maxAttempts` failed attempts, the client gives up on the request.
 ///
-/// A close code that reports a client error shortens this search. All requests in flight go straight to step 2. A
-/// request that was already sent alone goes straight to step 3.
+/// The search is shorter if the node's close code blames the client. In that case, each request in flight is sent alone
+/// on its next attempt. If the request was already being sent alone, the client gives up on it at once.
 struct Outbox {
     /// The maximum number of requests in flight. Nodes refuse more than 10,000.
     static let maxInFlight = 1_000
@@ -87,7 +87,8 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func dequeue() -> Request? {
         guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
-        // Checking the first in-flight request is enough: if a request was sent alone, no other request is in flight.
+        // A request that has failed repeatedly must be sent alone. If such a request is in flight, it is the only one,
+        // so checking the first in-flight request is enough.
         if let other = inFlight.first?.value,
             max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
         {

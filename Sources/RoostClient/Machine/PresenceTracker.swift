@@ -6,17 +6,17 @@ struct PresenceTracker {
     private var members: [String: Member] = [:]
     private var count = 0
     private(set) var typists: [Member] = []
-    /// The state that this client has set; `nil` if it has set none.
+    /// The presence state that this client has set for itself; `nil` if it has set none.
     var state: JSONValue?
     /// Identifies the in-flight request for the member list. Updates that arrive before the response are ignored,
     /// because the list in the response includes them.
     var listRequest: Int?
 
-    /// Whether only the number of members is known, because there are too many.
+    /// Whether the topic has so many members that the node sends only a count instead of a list.
     var isCountOnly: Bool { count > members.count }
 
     /// Replaces the member list with the list from the node, and returns the changes. For a topic with many members,
-    /// the node sends only their number.
+    /// the node sends only the member count.
     mutating func replace(_ list: [Member], count: Int, previousSessions: Set<String>) -> Presence {
         let current = list.filter { !previousSessions.contains($0.connection) }
         let before = members

@@ -29,7 +29,7 @@ struct Subscriber {
     let options: SubscriptionOptions
     /// Whether the current node delivers messages to this subscription.
     var isLive = false
-    /// Whether delivery is paused, because the reader is too slow.
+    /// Whether delivery is paused because the application reads too slowly.
     var isPaused = false
     /// Whether the subscriber has a cursor to resume from.
     var hasCursor = false
@@ -55,17 +55,17 @@ struct Subscriber {
 
     func offset(_ topic: String, _ partition: String) -> UInt64 { cursors[topic]?.offset(of: partition) ?? 0 }
 
-    /// Advances to a node's cursor for one topic. Never moves back.
+    /// Advances the subscriber's cursor for one topic to the offsets that a node has reported. Never moves the cursor
+    /// back.
     mutating func advance(_ topic: String, to cursor: Offsets) {
         cursors[topic, default: [:]].advance(to: cursor)
     }
 
-    /// Applies the cursor that a node returns when the subscription resumes. Does nothing and returns false unless the
-    /// topic is a table.
+    /// Replaces the subscriber's cursor for a table with the cursor that the node returned when the subscription
+    /// resumed. If the topic is not a table, does nothing and returns false.
     ///
-    /// For a table, the node's cursor replaces the subscriber's cursor, which may therefore move back. The reason is
-    /// that this node may still lack row versions that the previous node has already delivered. This node sends those
-    /// versions once it has them.
+    /// The cursor can move back, because the new node may still lack row versions that the previous node already
+    /// delivered. The new node sends those versions once it has them.
     mutating func resetTableCursor(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         cursors[topic] = [:]
@@ -73,10 +73,12 @@ struct Subscriber {
         return true
     }
 
-    /// Records that a topic was deleted. The topic's cursor is kept until all nodes know of the deletion. Without the
-    /// cursor, a node that still has the topic would resend all of its messages.
+    /// Records that a topic was deleted. The topic's cursor is kept for `deletedTopicTTL`, so that all nodes have time
+    /// to learn of the deletion. Without the cursor, a node that still has the topic would resend all of the topic's
+    /// messages.
     ///
-    /// Also discards the cursors of topics that were deleted at least `deletedTopicTTL` ago, and returns those changes.
+    /// Also discards the cursors of topics that were deleted at least `deletedTopicTTL` ago, and returns one update for
+    /// each discarded cursor.
     mutating func markTopicDeleted(_ topic: String, at now: Duration) -> [CursorUpdate] {
         guard let cursor = cursors[topic] else { return [] }
         deletedTopics.removeAll { $0.topic == topic }
@@ -101,8 +103,8 @@ struct Subscriber {
         case new(gap: Gap?, shouldDeliver: Bool)
     }
 
-    /// Advances the cursor past an event, and returns whether the event is new. `copies` holds the recent messages of
-    /// all subscribers of the client, including subscribers that have ended.
+    /// Advances the cursor past an event, and returns whether the event is new. `copies` records the messages that any
+    /// subscriber of this client has recently received, even if that subscriber has since ended.
     mutating func recordEvent(_ event: Event, _ copies: inout RecentMessages<Copies>) -> EventStatus {
         if event.revision != nil {
             // For a table row, the node decides which version is current. The client therefore does not compare
@@ -123,7 +125,7 @@ struct Subscriber {
         return .new(gap: gap, shouldDeliver: matchesFilters(event) && !isDuplicate(event, &copies))
     }
 
-    /// Whether a copy of this message has already arrived from another partition. If not, records the message.
+    /// Whether the same message has already arrived from another partition. If not, records the message.
     ///
     /// A node can fail after it has delivered a message, but before it has replicated the message. The publisher then
     /// resends the message to a second node. The second node has never seen the message, so only the client can detect
@@ -134,8 +136,8 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // The application may have taken the `since` cursor from an earlier subscriber. If that cursor is already past
-        // another copy of this message, the application has received the message before.
+        // The application may have stopped an earlier subscriber and passed its cursor to this one as `since`. If that
+        // cursor has reached any duplicate of this message, the application has already received the message.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset
@@ -154,8 +156,8 @@ struct Subscriber {
     }
 }
 
-/// The partitions and offsets at which the client has received copies of one message. If a publisher sends a message
-/// again to another node, each of the two nodes stores a copy in its own partition.
+/// The partitions and offsets at which the client has received the same message. A message can be in several
+/// partitions: if a publisher resends it to a second node, each node stores it in its own partition.
 struct Copies {
     /// When the message was published.
     let time: Date
@@ -182,15 +184,15 @@ struct RecentMessages<Value> {
 }
 
 extension Event {
-    /// A hash shared by all copies of a message; `nil` if the publisher set no message id.
+    /// A hash that is the same for a message and its duplicates; `nil` if the publisher set no message id.
     fileprivate var duplicateKey: Int? {
         guard let messageID else { return nil }
         var hasher = Hasher()
         hasher.combine(topic)
         hasher.combine(user)
         hasher.combine(messageID)
-        // Message ids that a node generates are unique. Ids that a client chooses may be simple counters, so for those
-        // the hash also covers the content.
+        // If a node generated the message id, the id is unique. An id chosen by a client may be a simple counter, so in
+        // that case the hash also covers the message's content.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)

@@ -26,18 +26,18 @@ struct Subscriptions {
     private var wildcards: [String] = []
     private var lastNumber = 0
     private var copies = RecentMessages<Copies>()
-    /// Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight or
-    /// queued.
+    /// Subscribers that are waiting to start. A subscriber cannot start while an overlapping subscription has a request
+    /// in flight or queued.
     private var queuedSubscribers: [SubscriberID] = []
     /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
     /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
-    /// Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a time,
-    /// because a node may process them in any order, and the last request sets the topic's read position.
+    /// Subscriptions that are waiting to be resumed. Overlapping subscriptions must resume one at a time: a node may
+    /// process concurrent requests in any order, and whichever it processes last sets the topic's read position.
     private var queuedResumes: [String] = []
-    /// Subscriptions whose read position on the node was moved, because a new subscriber started from its own cursor.
-    /// The new position may be wrong for the other subscribers. The client therefore ignores incoming messages until it
-    /// has subscribed again from the earliest cursor of all subscribers.
+    /// Subscriptions whose read position on the node may be wrong. A new subscriber that starts from its own cursor
+    /// moves this position for all the other subscribers too. The client ignores messages for these subscriptions until
+    /// it has subscribed again from the earliest cursor of all subscribers.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -89,7 +89,7 @@ struct Subscriptions {
         afterDetach(subscriber.topic, &context)
     }
 
-    /// Resumes a subscriber whose reader has caught up.
+    /// Resumes delivery to a paused subscriber after the application has caught up.
     mutating func unpause(_ id: SubscriberID, _ context: inout MachineContext) {
         guard subscribers[id]?.isPaused == true else { return }
         subscribers[id]?.isPaused = false
@@ -185,8 +185,8 @@ struct Subscriptions {
         }
     }
 
-    /// Handles a node's notice that it has stopped sending a topic. The client may have subscribed to the topic by name
-    /// or with a wildcard.
+    /// Handles a node's notice that it has stopped sending a topic's messages. The notice applies both to a
+    /// subscription by name and to wildcard subscriptions that match the topic.
     mutating func receivedUnsubscribed(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string else { return }
         let error = RoostError(frame)
@@ -315,9 +315,9 @@ struct Subscriptions {
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // A subscribe request without `since` could move the shared read position past messages that other
-            // subscribers still need. Look up the topic's newest offsets instead, and use them as this subscriber's
-            // cursor.
+            // A subscribe request without `since` could make the node skip messages that other subscribers still need,
+            // because they all share one read position. Instead, look up the topic's newest offsets and use them as
+            // this subscriber's cursor.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {
@@ -328,8 +328,8 @@ struct Subscriptions {
 
     /// Resumes all subscriptions that may match the same topics as `topic`. Called after a subscriber has left.
     ///
-    /// These subscriptions share one read position on the node. The departed subscriber may have moved that position
-    /// when it started, so the position must be set again.
+    /// These subscriptions share one read position on the node, and the subscriber that left may have moved it.
+    /// Resuming resets the position to the earliest cursor of the remaining subscribers.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -338,7 +338,8 @@ struct Subscriptions {
         }
     }
 
-    /// Subscribes again, from the earliest cursor of all subscribers that may receive the same messages.
+    /// Subscribes again. Compares the cursors of all subscribers that may receive the same messages, and starts from
+    /// the earliest.
     private mutating func resume(_ topic: String, _ context: inout MachineContext) {
         subscriptions[topic]?.isRetryPending = false
         queuedResumes.removeAll { $0 == topic }
@@ -446,8 +447,8 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The cursor in the response is shared by several subscribers, so its offsets may be wrong for this
-                // one. Apply only the entries that mark a partition as fully read. Those entries are valid for every
+                // The response has one cursor for all subscribers, so its offsets may be wrong for this subscriber.
+                // Apply only the entries that mark a partition as fully read, because they are valid for every
                 // subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
@@ -567,8 +568,8 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the earliest cursor of all subscribers that receive a topic. For a wildcard, returns one cursor for each
-    /// matching topic.
+    /// Returns the earliest cursor among the subscribers that receive a topic. If `filter` is a wildcard, returns one
+    /// cursor for each matching topic.
     private func earliestCursor(_ filter: String) -> JSONValue {
         let candidates = overlappingSubscribers(filter).compactMap { subscribers[$0] }
         func earliest(_ topic: String) -> Offsets {
@@ -587,8 +588,8 @@ struct Subscriptions {
         }
     }
 
-    /// Handles `CURSOR_TOO_OLD`. Removes the partitions that the error names from the subscribers' cursors, and reports
-    /// a gap for each partition. Returns whether any partition was removed.
+    /// Handles `CURSOR_TOO_OLD`. The error message lists partitions. This method removes each of them from the
+    /// subscribers' cursors and reports a gap for it. Returns whether any partition was removed.
     private mutating func dropExpiredOffsets(_ topic: String, _ error: RoostError, _ context: inout MachineContext)
         -> Bool
     {

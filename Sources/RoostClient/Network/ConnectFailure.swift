@@ -15,7 +15,8 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
     case handshakeFailed(String)
     /// The file with certificate authorities cannot be read.
     case authoritiesUnreadable(file: String)
-    /// The node sent an HTTP status instead of a WebSocket handshake. `retryAfter` is in seconds.
+    /// The node answered the WebSocket handshake with an HTTP status that refuses the upgrade. `retryAfter` is in
+    /// seconds.
     case refused(status: Int, retryAfter: Int?)
 
     /// A user-facing description.
@@ -55,8 +56,8 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
             }
     }
 
-    /// Converts a TLS library error. The library's messages refer to lines of its source code, so they do not help
-    /// users.
+    /// Converts a TLS library error. The library's own messages are not shown to users, because they refer to lines of
+    /// its source code.
     private init(handshake error: BoringSSLError) {
         let message = "\(error)"
         self =

@@ -11,7 +11,7 @@ package let connectTimeout = TimeAmount.seconds(10)
 public enum TrustedAuthorities: Sendable, Equatable {
     /// The authorities that the system trusts.
     case system
-    /// The certificates in a PEM file. This may be a node's own certificate.
+    /// The certificates in a PEM file. The file may contain a node's own certificate instead of an authority's.
     case file(String)
 }
 
@@ -58,8 +58,8 @@ private func handshake(on channel: any Channel) -> EventLoopFuture<Void> {
     return observer.end.futureResult
 }
 
-/// Waits for the end of the TLS handshake. The client must not write earlier: if the handshake fails, the write fails
-/// with an error that hides the real cause.
+/// Waits for the TLS handshake to finish. The client must not write before then. If it did and the handshake failed,
+/// the write would report an error that hides the real cause.
 private final class HandshakeObserver: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
 

@@ -13,7 +13,8 @@ actor Driver {
         let onReply: (@Sendable (JSONValue) -> Void)?
     }
 
-    /// The destinations of everything that a subscription receives, such as messages and presence updates.
+    /// The queues and callbacks through which the application receives a subscription's messages, presence updates,
+    /// typing updates and requests.
     struct Reader: Sendable {
         var inbox: Inbox?
         var presence: AsyncStream<Presence>.Continuation?
@@ -105,7 +106,7 @@ actor Driver {
     /// Whether a subscription is still active.
     func hasReader(for id: SubscriberID) -> Bool { readers[id] != nil }
 
-    /// Ends a subscription that failed to start or no longer has a reader.
+    /// Ends a subscription that failed to start, or that the application no longer reads.
     func remove(_ id: SubscriberID) {
         step(.unsubscribe(id))
         readers[id] = nil
@@ -140,8 +141,8 @@ actor Driver {
 
     // MARK: The machine
 
-    /// Passes an input to the machine and executes the effects. If an effect calls this method again, the inner call
-    /// only enqueues its effects, and the outer call executes them.
+    /// Passes an input to the machine and executes the resulting effects. An effect may call this method again. That
+    /// nested call only enqueues its effects, and the outer call executes them.
     func step(_ input: Machine.Input? = nil) {
         let now = Duration.nanoseconds((NIODeadline.now() - start).nanoseconds)
         pendingEffects.append(contentsOf: machine.step(at: now, input))
@@ -298,7 +299,7 @@ actor Driver {
         }
     }
 
-    /// - Throws: ``RoostError/Code/authFailed`` if the caller's function fails or returns no token.
+    /// - Throws: ``RoostError/Code/authFailed`` if the token provider fails or returns an empty token.
     private func fetchToken() async throws(RoostError) -> String? {
         guard case .provider(let fetch) = token else { return token?.fixed }
         let fetched: String
@@ -355,7 +356,8 @@ struct PendingCall: Sendable {
     /// Waits until the message has been written to the socket. Use it for calls that get no response.
     func sent() async throws {
         _ = try await value
-        // A disconnect is not an error here, because unacknowledged messages may be lost anyway.
+        // Ignore a disconnect. The call asked for no acknowledgement, so the caller accepts that the message may be
+        // lost.
         _ = try? await driver.flushed().get()
     }
 }

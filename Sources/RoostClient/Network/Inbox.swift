@@ -1,10 +1,10 @@
 import NIOCore
 import Synchronization
 
-/// A subscription's queue of unread messages, and the reader's position.
+/// A subscription's queue of unread messages, and the cursor up to which the application has read.
 package final class Inbox: Sendable {
-    /// The maximum number and total size in bytes of queued items. Above either limit, delivery pauses until the
-    /// queue is half empty.
+    /// The limits of the queue: the number of items, and their total size in bytes. When either limit is reached,
+    /// delivery pauses until the queue is half empty.
     package static let messageLimit = 10_000
     static let byteLimit = 16 << 20
 
@@ -80,8 +80,8 @@ package final class Inbox: Sendable {
         }
     }
 
-    /// Ends the subscription. If there is an error, the reader still receives the queued messages. Otherwise they are
-    /// dropped.
+    /// Ends the subscription. If `error` is `nil`, the queued messages are dropped. Otherwise, the application can
+    /// still read them, and gets the error afterwards.
     package func end(_ error: RoostError?) {
         let readers = state.withLock { state in
             guard !state.isEnded else { return [CheckedContinuation<Void, Never>]() }
@@ -132,7 +132,7 @@ package final class Inbox: Sendable {
                 if isReady { reader.resume() }
             }
         } onCancel: {
-            // Wakes all readers. Those whose tasks are not cancelled wait again.
+            // Wake all waiting readers. A reader whose task was not cancelled goes back to waiting.
             for reader in state.withLock({ $0.removeReaders() }) { reader.resume() }
         }
     }

@@ -21,7 +21,7 @@ final class WebSocketHandler: ChannelInboundHandler {
     private let handshake: ClientHandshake
     private let onEvent: (SocketEvent) -> Void
     private var context: ChannelHandlerContext?
-    /// The bytes of the handshake's response; `nil` when the handshake is complete.
+    /// The bytes of the node's handshake response that have arrived so far; `nil` once the handshake is complete.
     private var handshakeResponse: [UInt8]? = []
     private var assembler = MessageAssembler(role: .client, messageLimit: messageLimit)
     private var isClosing = false
@@ -68,7 +68,8 @@ final class WebSocketHandler: ChannelInboundHandler {
             onEvent(.opened)
             bytes.withUnsafeBytes { receive(.init(rebasing: $0[upgrade.consumed...]), context) }
         } catch {
-            // A node that is full or shutting down says when to reconnect, in seconds.
+            // A node that is full or shutting down answers 503. Its `Retry-After` header says how many seconds to wait
+            // before reconnecting.
             if case .refused(503) = error, let seconds = retryAfter(bytes) {
                 reportClose(1013, "\(seconds)000")
             } else {

@@ -34,7 +34,8 @@ public struct Page: Sendable {
     public let messages: [Event]
     /// Whether there are more messages.
     public let hasMore: Bool
-    /// The position for the next page. Pass it as `since`. `nil` for pages requested with `before`.
+    /// The position at which the next page starts. Pass it as `since` to get that page. It is `nil` if you requested
+    /// this page with `before`.
     public let cursor: Cursor?
 
     init(_ data: JSONValue) {
@@ -75,7 +76,7 @@ public struct Retention: Sendable, Equatable {
     }
 }
 
-/// A member of a topic. Each connection counts as a separate member.
+/// A client that is present in a topic. A user with several connections counts as several members.
 public struct Member: Sendable, Equatable {
     /// The ``Session/sessionID`` of the connection.
     public let connection: String
@@ -110,7 +111,7 @@ public struct Presence: Sendable, Equatable {
 
 /// A session on a node.
 public struct Session: Sendable, Equatable {
-    /// The session's data from the node.
+    /// The node's description of the session, as raw JSON.
     public let json: JSONValue
     /// The address of the node.
     public let address: String
@@ -139,13 +140,13 @@ public struct Disconnection: Sendable, Equatable {
     public let address: String
     /// The node's name; `nil` if there was no session yet.
     public let node: String?
-    /// The delay before the next attempt; `nil` if there is none.
+    /// The delay before the client tries to connect again; `nil` if it will not try again.
     public let retryIn: Duration?
 }
 
 /// The state of a client.
 public enum ConnectionState: Sendable, Equatable {
-    /// The client is connecting to a node. Calls wait.
+    /// The client is connecting to a node. Calls made in this state wait for the connection.
     case connecting
     /// The client is connected.
     case connected(Session)
@@ -163,8 +164,8 @@ public enum Notice: Sendable {
     case disconnected(Disconnection)
     /// A subscription has lost messages.
     case gap(Gap)
-    /// The token expires in 30 seconds, at the given time. If there is a token provider, the client calls it
-    /// automatically.
+    /// The token is about to expire. This notice comes 30 seconds in advance and carries the expiry time. If there is a
+    /// token provider, the client calls the provider automatically.
     case expiring(Date)
     /// A background error: an error that was not caused by a particular call.
     case error(RoostError)

@@ -7,7 +7,8 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
 
     init(_ value: JSONValue) { self.value = value }
 
-    /// Parses a ``description``, or a cursor from another client. Returns `nil` if the text is not a cursor.
+    /// Parses a cursor from text: either a ``description``, or a cursor that another client saved. Returns `nil` if the
+    /// text is not a cursor.
     public init?(_ description: String) {
         if let value = try? JSONValue(parsing: description), value.view.kind == .object || value.string != nil {
             self.value = value
@@ -18,7 +19,7 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
         }
     }
 
-    /// Creates a cursor for `topic`. For a wildcard, the cursor holds the offsets of every topic in `cursors`.
+    /// Creates a cursor for `topic`. If `topic` is a wildcard, the cursor holds the offsets of all topics in `cursors`.
     init(_ cursors: [String: Offsets], of topic: String) {
         self.init(
             JSONValue { writer in
@@ -32,7 +33,7 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
 
     public var description: String { value.description }
 
-    /// Decodes a cursor from this or any other client.
+    /// Decodes a cursor. It does not matter which client encoded it.
     public init(from decoder: any Decoder) throws { value = try JSONValue(from: decoder) }
 
     /// Encodes the cursor in the format that all clients use.
@@ -55,7 +56,7 @@ public struct Start: Sendable, Equatable {
     /// Starts with the first message at or after this time.
     public static func time(_ date: Date) -> Start { Start(["time": .text(date.roostText)]) }
 
-    /// Starts after the last message that was read.
+    /// Resumes from a saved cursor: starts after the last message that had been read when the cursor was saved.
     public static func cursor(_ cursor: Cursor) -> Start { Start(cursor.value) }
 }
 
@@ -63,8 +64,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. It also covers all older partitions of the same node. (A
-    /// node has several partitions of a topic because it starts a new one after each restart.)
+    /// A special offset that marks a partition as fully read. A node starts a new partition of a topic after each
+    /// restart, and this offset also marks all of that node's older partitions as fully read.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -73,7 +74,7 @@ extension Offsets {
         return contains { $0.value == Self.complete && Self.isCoveredBy(partition, $0.key) } ? Self.complete : 0
     }
 
-    /// Advances to another cursor. Never moves back.
+    /// Raises each partition's offset to its value in `cursor`. Never lowers an offset.
     ///
     /// When a partition is marked as complete, the entries for the node's older partitions are removed. The cursor
     /// therefore stays small, even if nodes restart often.
@@ -86,7 +87,7 @@ extension Offsets {
 
     /// Whether marking the partition `last` as fully read also marks `partition` as fully read. This is the case if the
     /// same node wrote both partitions, and `partition` is not newer than `last`. The result is false if the topic was
-    /// deleted and created again between the two.
+    /// deleted and created again after one partition was written and before the other.
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),
@@ -96,8 +97,8 @@ extension Offsets {
             && !lastPrefix.suffix(8).lexicographicallyPrecedes(partitionPrefix.suffix(8))
     }
 
-    /// A partition name starts with this many base64 characters. They encode the node's id and its epoch, a number that
-    /// increases with each restart.
+    /// A partition name starts with this many base64 characters. They encode the node's id and epoch. The epoch is a
+    /// number that increases with each restart.
     private static let prefixLength = 22
 
     /// Decodes the node id and the epoch, 8 bytes each. The epoch increases with each restart of the node.
@@ -129,7 +130,7 @@ extension JSONWriter {
 }
 
 extension JSONView {
-    /// Parses offsets by partition.
+    /// Parses a JSON object that maps partition names to offsets.
     var offsets: Offsets {
         var offsets: Offsets = [:]
         for (partition, offset) in members() { offsets[partition] = offset.unsigned }

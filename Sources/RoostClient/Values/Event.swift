@@ -5,13 +5,13 @@ import JSON
 public struct Event: Sendable {
     /// The message's topic.
     public let topic: String
-    /// The partition: the part of a topic that one node has written.
+    /// The message's partition. A partition is a part of a topic, and is written by a single node.
     public let partition: String
     /// The message's number in its partition, starting at 1.
     public let offset: UInt64
     /// The whole message as the node sent it.
     public let json: JSONValue
-    /// The number of the connection on which the message arrived.
+    /// Identifies the connection on which the message arrived. The client numbers its connections.
     package let connection: Int
 
     /// Returns `nil` if a required field is missing.
@@ -57,7 +57,7 @@ public struct Event: Sendable {
     /// - Throws: `DecodingError`.
     public func decode<Value: Decodable>(_ type: Value.Type = Value.self) throws -> Value { try data.decode(type) }
 
-    /// The id for the acknowledgement; `nil` if none is needed.
+    /// The id that the client sends to acknowledge the message; `nil` if the message needs no acknowledgement.
     var acknowledgementID: String? { text("ackId") }
 
     private func text(_ key: String) -> String? { json.view[key]?.string }

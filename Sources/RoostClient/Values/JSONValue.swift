@@ -8,13 +8,13 @@ import JSON
 public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     package let view: JSONView
 
-    /// The maximum nesting depth of a value. A node accepts 64 levels, and the request around the value uses two of
-    /// them.
+    /// The maximum nesting depth of a value. A node accepts 64 levels, and the request that wraps the value takes up
+    /// two of them.
     static let depthLimit = 62
 
     package init(_ view: JSONView) { self.view = view }
 
-    /// Creates a value from the output of a writer, which must be one complete value.
+    /// Creates a value from the JSON that `fill` writes. `fill` must write exactly one complete value.
     package init(_ fill: (inout JSONWriter) -> Void) {
         var writer = JSONWriter()
         fill(&writer)
@@ -30,8 +30,7 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     }
 
     /// Encodes a value as JSON.
-    /// - Throws: ``RoostError/Code/invalidMessage`` if that is not possible, or if the value is nested deeper than 62
-    ///   levels.
+    /// - Throws: ``RoostError/Code/invalidMessage`` if the value cannot be encoded, or is nested deeper than 62 levels.
     public init(encoding value: some Encodable) throws(RoostError) {
         if let value = value as? JSONValue {
             self = value
@@ -103,7 +102,8 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
 }
 
 extension JSONValue: Equatable {
-    /// Whether two values are equal, regardless of how they are written.
+    /// Whether two values are equal. Whitespace, the order of keys, and the notation of numbers and strings are
+    /// ignored.
     public static func == (left: JSONValue, right: JSONValue) -> Bool { left.view.structurallyEquals(right.view) }
 }
 
@@ -141,7 +141,8 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     }
 }
 
-// `Codable` support. It uses the value's structure instead of its JSON text, so that it works with any format.
+// `Codable` support. A value is encoded as objects, arrays and scalars rather than as JSON text, so that any encoder or
+// decoder can handle it.
 extension JSONValue {
     private struct MemberKey: CodingKey {
         let stringValue: String
@@ -187,7 +188,7 @@ extension JSONValue {
         }
     }
 
-    /// Encodes the value's structure, rather than its JSON text.
+    /// Encodes the value as objects, arrays and scalars, rather than as one string of JSON text.
     public func encode(to encoder: any Encoder) throws {
         switch view.kind {
         case .object:

@@ -13,8 +13,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
 
         public var description: String { rawValue }
 
-        /// The connection closed before the response arrived. The client does not resend this kind of call, or has
-        /// already resent it too often.
+        /// The connection closed before the response arrived, and the client will not resend the call. Either calls of
+        /// this kind are never resent, or this call has already been resent too often.
         public static let disconnected: Code = "DISCONNECTED"
         /// There was no response in time. The call may have been executed.
         public static let timeout: Code = "TIMEOUT"
@@ -24,8 +24,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
         public static let outboxFull: Code = "OUTBOX_FULL"
         /// The client was closed, or the subscription ended before it was active.
         public static let closed: Code = "CLOSED"
-        /// This client already uses the topic. A client cannot both join a queue group and have another subscription to
-        /// the same topic. Use a second client.
+        /// This client already uses the topic. Within one client, a queue group subscription cannot share its topic
+        /// with any other subscription. Use a second client.
         public static let alreadySubscribed: Code = "ALREADY_SUBSCRIBED"
         /// The message or an argument of the call is invalid.
         public static let invalidMessage: Code = "INVALID_MESSAGE"
@@ -51,8 +51,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
     public let code: Code
     /// The human-readable error message.
     public let message: String
-    /// The id of the message that could not be published. To avoid a duplicate, use this id when you publish the
-    /// message again.
+    /// The id of the message that could not be published. If you retry the publish, pass this id so that the retry does
+    /// not create a duplicate.
     public var messageID: String?
 
     /// Creates an error, for example in tests.

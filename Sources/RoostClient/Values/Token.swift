@@ -3,7 +3,8 @@ public enum Token: Sendable, ExpressibleByStringLiteral {
     /// A fixed token. Replace it with ``RoostClient/setToken(_:)`` before it expires. ``Notice/expiring(_:)`` reports
     /// the expiry time.
     case fixed(String)
-    /// A function that returns a token. It is called for each connection, and 30 seconds before the token expires.
+    /// A function that returns a token. The client calls it each time it connects, and again 30 seconds before the
+    /// current token expires.
     case provider(@Sendable () async throws -> String)
 
     /// Creates a fixed token.
