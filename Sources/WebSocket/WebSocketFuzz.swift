@@ -1,9 +1,9 @@
-/// A test for fuzzers: parses the bytes as WebSocket frames, once as a whole and once in pieces. Traps if the two
-/// results differ.
+/// A fuzz target: parses the bytes as WebSocket frames, once as a whole and once in pieces. Traps if the two results
+/// differ.
 ///
-/// The first byte selects the role, whether compression is enabled, and the size of the pieces. The message limit is 4
-/// KiB. The same bytes are also parsed as an HTTP head and as a compressed message. Finally, they are compressed and
-/// decompressed again.
+/// The first byte selects three settings: the role (client or server), compression on or off, and the piece size. The
+/// message limit is 4 KiB. The remaining bytes are also parsed as an HTTP head and as a compressed message. Finally,
+/// they are compressed and decompressed again.
 package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
     guard let choice = bytes.first else { return }
     let stream = UnsafeRawBufferPointer(rebasing: bytes.dropFirst())
@@ -20,7 +20,7 @@ package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
 
 private let fuzzLimit = 4_096
 
-/// Reads a stream in pieces of this many bytes.
+/// Parses `stream` in pieces of `pieces` bytes each. Returns the events, and the protocol violation if there is one.
 private func outcome(
     of stream: UnsafeRawBufferPointer, pieces: Int, role: Role, _ acceptsCompressed: Bool
 ) -> (events: [MessageEvent], violation: ProtocolViolation?) {
@@ -46,8 +46,8 @@ private func outcome(
     return (events, nil)
 }
 
-/// Checks that a compressed message gives the same result in one frame and in fragments, and that our own compressed
-/// messages can be read.
+/// Checks that a compressed message gives the same result whether it arrives in one frame or in fragments. Also checks
+/// that the output of our own compressor can be decompressed.
 private func fuzzCompressed(_ bytes: [UInt8], pieces: Int) {
     // Skip inputs above the size limit. For such inputs, the whole message and the fragmented one could fail with
     // different errors.
@@ -74,7 +74,7 @@ private func fuzzCompressed(_ bytes: [UInt8], pieces: Int) {
     precondition(back.events == [.binary(bytes)], "our own compressed message cannot be decompressed")
 }
 
-/// Checks that a head is parsed the same way with and without the bytes after it.
+/// Checks that the bytes after a request head do not affect how the head is parsed.
 private func fuzzHead(_ bytes: UnsafeRawBufferPointer) {
     do {
         guard let (head, consumed) = try RequestHead.parse(bytes) else { return }

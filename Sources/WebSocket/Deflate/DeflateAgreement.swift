@@ -1,7 +1,7 @@
 /// The parameters of permessage-deflate that client and server have agreed on (RFC 7692 §7.1).
 ///
-/// Every message is compressed independently (no context takeover, §7.1.1). So a message is compressed once for all its
-/// receivers, and idle connections need no memory for compression.
+/// Every message is compressed independently of earlier ones ("no context takeover", §7.1.1). The server can therefore
+/// compress a message once and send the result to all receivers. Idle connections need no memory for compression.
 package struct DeflateAgreement: Equatable, Sendable {
     /// The window for messages to the client.
     package let window: DeflateWindow
@@ -11,7 +11,7 @@ package struct DeflateAgreement: Equatable, Sendable {
     /// The name of the extension.
     static let name = "permessage-deflate"
 
-    /// Accepts the first offer that the server supports, in the client's order (§5.1). Returns `nil` if there is none.
+    /// Accepts the first of the client's offers that the server supports (§5.1). Returns `nil` if it supports none.
     static func first(of offers: [ExtensionOffer]) -> DeflateAgreement? {
         for offer in offers where offer.name == name {
             if let agreement = DeflateAgreement(offer) { return agreement }
@@ -44,18 +44,18 @@ package struct DeflateAgreement: Equatable, Sendable {
             + (serverBits.map { "; server_max_window_bits=\($0)" } ?? "")
     }
 
-    /// The default window, as an exponent of two (§7.1.2).
+    /// The default window size, as a base-2 logarithm: 15 means 32 KiB (§7.1.2).
     private static let largestWindowBits = 15
 
-    /// Parses 8 to 15 without leading zeros (§7.1.2.1).
+    /// Parses a window size, which must be a number from 8 to 15 without leading zeros (§7.1.2.1).
     private static func windowBits(_ value: String) -> Int? {
         guard let bits = Int(value), (8...largestWindowBits).contains(bits), value == "\(bits)" else { return nil }
         return bits
     }
 }
 
-/// The compression window: the maximum distance of a back-reference. There are only two sizes, so that one compressed
-/// copy of a message can be sent to many receivers.
+/// The compression window: the maximum distance of a back-reference. Roost uses only two window sizes, so that many
+/// receivers can share one compressed copy of a message.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
     /// 4 KiB, used for every client that accepts this size. Most chat messages are shorter than 4 KiB, and a larger
     /// window makes compression slower.

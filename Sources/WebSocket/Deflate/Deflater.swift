@@ -2,13 +2,13 @@ import CZlib
 
 /// Compresses messages independently of each other, so that receivers can share the result (RFC 7692 §7.2.1).
 ///
-/// Needs about 40 KiB of memory after the first message. A node has one deflater for each event loop and window.
+/// Allocates about 40 KiB when it compresses its first message. Each event loop has one deflater per window size.
 package struct Deflater: ~Copyable {
     /// zlib's compression level, 1 to 9. Level 4 is a good compromise: on JSON messages of 250 to 2,000 bytes, it is as
     /// fast as level 1 and compresses within 1 % of level 6. On longer messages, higher levels can take twice as long.
     static let level: Int32 = 4
-    /// zlib's memory level, 1 to 9. Level 5 has a hash table of 4,096 entries, which is cleared for each message. With
-    /// zlib's default level of 8, a message of 300 bytes takes a third longer.
+    /// zlib's memory level, 1 to 9. At level 5, the hash table that zlib clears for each message has only 4,096
+    /// entries. At the default level of 8, compressing a 300-byte message takes a third longer.
     static let memoryLevel: Int32 = 5
 
     private let window: DeflateWindow
@@ -47,8 +47,8 @@ package struct Deflater: ~Copyable {
         }
     }
 
-    /// The maximum number of bytes that a flush writes in addition to the result of `deflateBound`. These bytes are an
-    /// empty stored block, and padding to the next byte.
+    /// Extra output space for the flush, which `deflateBound` does not account for. The flush writes an empty stored
+    /// (uncompressed) block, and padding up to the next byte boundary.
     private static let flushRoom = 16
 
     private mutating func openStream() -> UnsafeMutablePointer<z_stream> {

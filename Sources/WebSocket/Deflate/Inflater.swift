@@ -2,8 +2,8 @@ import CZlib
 
 /// Decompresses one message in bounded steps, as its bytes arrive (RFC 7692 §7.2.2).
 ///
-/// Needs about 48 KiB (zlib's state, a window of 32 KiB, and two buffers), so it exists only while a compressed message
-/// is incomplete.
+/// An inflater needs about 48 KiB (zlib's state, a window of 32 KiB, and two buffers). A connection therefore keeps one
+/// only while it is receiving a compressed message.
 final class Inflater {
     /// The end of every compressed message. The sender removes it, and the receiver appends it again (§7.2.1).
     static let tail: [UInt8] = [0x00, 0x00, 0xFF, 0xFF]
@@ -78,19 +78,20 @@ final class Inflater {
         }
     }
 
-    /// Appends the tail after the last byte of the message. Then ``decompress(atMost:)`` returns the last bytes.
+    /// Appends ``tail`` to the input once the whole message has arrived. Call ``decompress(atMost:)`` afterwards to get
+    /// the remaining output.
     ///
-    /// No tail is appended if the message has no bytes, or if the peer ended it with a final deflate block. Neither
-    /// case is an error.
+    /// Does nothing if the message has no bytes, or if the peer ended it with a final deflate block. Neither case is an
+    /// error.
     func appendTail() {
         guard !isAtEnd, inputCount > 0 else { return }
         Self.tail.withUnsafeBytes { _ = copyInput($0, .none) }
     }
 
-    /// Whether the message ends at the end of a block, so that no data is missing.
+    /// Whether the input ends exactly at a deflate block boundary. If it does not, the message is truncated.
     var isComplete: Bool {
-        // zlib sets bit 7 (128) of `data_type` at a block boundary. The lowest bits count the unused bits of the last
-        // byte.
+        // zlib sets bit 7 (128) of `data_type` at a block boundary. The low bits of `data_type` say how many bits of
+        // the last input byte are still unused, which must be 0 here.
         inputCount == 0 || isAtEnd || stream.pointee.data_type & 0xBF == 128
     }
 }

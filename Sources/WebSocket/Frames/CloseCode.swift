@@ -3,7 +3,7 @@ package struct CloseCode: RawRepresentable, Hashable, Sendable, CustomStringConv
     /// The code in the close frame.
     package let rawValue: UInt16
 
-    /// Accepts any number. ``isAllowedInFrame`` says whether it is allowed in a close frame.
+    /// Creates a code from any number. Use ``isAllowedInFrame`` to check whether the code is allowed in a close frame.
     package init(rawValue: UInt16) {
         self.rawValue = rawValue
     }

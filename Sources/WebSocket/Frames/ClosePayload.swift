@@ -1,6 +1,6 @@
 /// The payload of a close frame: empty, or a code and a reason (RFC 6455 §5.5.1).
 enum ClosePayload {
-    /// Parses a payload. Throws for codes that are not allowed, and for reasons that are not UTF-8.
+    /// Parses the payload of a close frame. Throws if the close code is not allowed or the reason text is not UTF-8.
     static func parse(_ payload: [UInt8]) throws(ProtocolViolation) -> MessageEvent {
         guard let first = payload.first else { return .close(code: nil, reason: "") }
         guard payload.count >= 2 else { throw .closeTruncated }

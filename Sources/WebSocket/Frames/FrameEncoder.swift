@@ -50,7 +50,7 @@ package enum FrameEncoder {
         frame(.close, payload[...], mask: mask, into: &bytes)
     }
 
-    /// Appends one frame of any type. A frame that is not final is a fragment.
+    /// Appends one frame of any type. If `isFinal` is false, more fragments of the same message must follow.
     /// - Parameter isCompressed: whether this is the first frame of a message that ``Deflater`` has compressed.
     package static func frame(
         _ opcode: Opcode, isFinal: Bool = true, isCompressed: Bool = false, _ payload: ArraySlice<UInt8>,

@@ -51,7 +51,7 @@ package struct FrameHeader {
             mask: MaskingKey(word: UInt32(littleEndian: mask)), payloadCount: payloadCount, count: count)
     }
 
-    /// Returns the length of the payload and the end of the length field, or `nil` if more bytes are needed.
+    /// Returns the payload length and the offset just after the length field. Returns `nil` if more bytes are needed.
     @inline(__always)
     private static func length(
         _ bytes: UnsafeRawBufferPointer, short: UInt8

@@ -1,6 +1,6 @@
 /// The four bytes that a client's payload is XORed with (RFC 6455 §5.3).
 package struct MaskingKey: Equatable, Sendable {
-    /// The key. Its first byte in the frame is in the lowest bits.
+    /// The key as a little-endian integer: the lowest 8 bits hold the byte that comes first on the wire.
     private let word: UInt32
 
     /// - Parameter bytes: the bytes in wire order. A client chooses random bytes for each frame.
@@ -8,7 +8,7 @@ package struct MaskingKey: Equatable, Sendable {
         word = UInt32(bytes.0) | UInt32(bytes.1) << 8 | UInt32(bytes.2) << 16 | UInt32(bytes.3) << 24
     }
 
-    /// Creates a key. The lowest bits of `word` are its first byte.
+    /// Creates a key. The lowest 8 bits of `word` are the key's first byte on the wire.
     package init(word: UInt32) {
         self.word = word
     }
@@ -19,7 +19,7 @@ package struct MaskingKey: Equatable, Sendable {
     /// The key of an unmasked frame.
     static let none = MaskingKey(word: 0)
 
-    /// Returns the key, rotated so that it applies from byte `count` of the payload.
+    /// Returns the key to use after `count` more bytes of payload. This is the same key, rotated by `count` bytes.
     @inline(__always)
     func advanced(by count: Int) -> MaskingKey {
         let shift = UInt32(truncatingIfNeeded: count & 3) &* 8

@@ -1,9 +1,11 @@
 /// Assembles messages from the bytes of a WebSocket connection, in one pass. Rejects violations of RFC 6455.
 ///
-/// The result does not depend on how the stream is split into reads. Memory is bounded: at most one incomplete message
-/// of 1.25 × `messageLimit` bytes, one control payload and one header. Buffers grow with the bytes that arrive, not
-/// with the length declared in a header. An incomplete compressed message (RFC 7692) needs about 48 KiB more. The
-/// message limit applies to decompressed bytes, and nothing is decompressed beyond it.
+/// The result does not depend on how the stream is split into reads.
+///
+/// The assembler buffers at most one incomplete message (up to 1.25 × `messageLimit` bytes), one control payload and
+/// one header. Buffers grow as bytes arrive, regardless of the length that a header declares. A compressed message (RFC
+/// 7692) needs about 48 KiB more while it is incomplete. `messageLimit` applies to the decompressed size, and
+/// decompression stops at that limit.
 package struct MessageAssembler: ~Copyable {
     /// The default size limit of a message: 1 MiB.
     package static let defaultMessageLimit = 1 << 20
@@ -15,7 +17,7 @@ package struct MessageAssembler: ~Copyable {
     /// ``FrameHeader/compressionBit`` in the first frame of a message.
     private let allowedBits: UInt8
 
-    /// The start of an incomplete header.
+    /// The bytes received so far of an incomplete header.
     private var header: [UInt8] = []
     /// The current frame, if its header is complete and its payload is not.
     private var frame: OpenFrame?
@@ -31,7 +33,7 @@ package struct MessageAssembler: ~Copyable {
     /// - Parameters:
     ///   - role: whether this is the server or the client.
     ///   - messageLimit: the size limit of a message in bytes, including all its fragments.
-    ///   - acceptsCompressed: whether permessage-deflate was agreed, without context takeover by the peer.
+    ///   - acceptsCompressed: whether permessage-deflate was negotiated. The peer must not use context takeover.
     package init(role: Role, messageLimit: Int = defaultMessageLimit, acceptsCompressed: Bool = false) {
         precondition(messageLimit >= 0, "the message limit is negative")
         self.role = role
@@ -39,7 +41,7 @@ package struct MessageAssembler: ~Copyable {
         allowedBits = acceptsCompressed ? FrameHeader.compressionBit : 0
     }
 
-    /// The memory used by incomplete frames and messages, without the inflater.
+    /// The bytes of memory used by incomplete frames and messages, not counting the decompressor (``Inflater``).
     package var bufferedByteCount: Int { header.capacity + control.capacity + message.payload.capacity }
 
     /// Whether a compressed message is in progress, which means that an inflater is allocated.
@@ -78,7 +80,7 @@ package struct MessageAssembler: ~Copyable {
         }
     }
 
-    /// Processes a header, a part of a payload, or a whole small frame. Returns its length.
+    /// Processes a header, a part of a payload, or a whole small frame. Returns the number of bytes consumed.
     private mutating func processNext(
         _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) -> Int {
@@ -113,7 +115,8 @@ package struct MessageAssembler: ~Copyable {
         return parsed.count - before
     }
 
-    /// Throws if a frame is not allowed now or is too large, before any of its payload is stored.
+    /// Checks a frame's header before any payload is stored. Throws if the frame is too large, or if its type is not
+    /// allowed at this point in the stream.
     private func check(_ header: FrameHeader) throws(ProtocolViolation) {
         let compressedCount: Int?
         switch header.opcode {
@@ -136,7 +139,8 @@ package struct MessageAssembler: ~Copyable {
     /// blocks.
     static func compressedLimit(_ messageLimit: Int) -> Int { messageLimit &+ messageLimit / 8 &+ 1_024 }
 
-    /// Processes a complete frame that is a whole message or a control frame. Copies its payload once.
+    /// Processes a frame that has arrived in one piece: either an unfragmented message or a control frame. Copies the
+    /// payload only once.
     @inline(__always)
     private mutating func processWholeFrame(
         _ header: FrameHeader, _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]

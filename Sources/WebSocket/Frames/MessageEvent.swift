@@ -4,9 +4,9 @@ package enum MessageEvent: Equatable, Sendable {
     case text([UInt8])
     /// A binary message.
     case binary([UInt8])
-    /// A ping. Answer it with a pong that has the same payload of at most 125 bytes.
+    /// A ping. Answer it with a pong that has the same payload. The payload has at most 125 bytes.
     case ping([UInt8])
-    /// A pong, with or without a preceding ping.
+    /// A pong. The peer may send one even if it has not received a ping.
     case pong([UInt8])
     /// The peer is closing the connection. `code` is a valid close code, or `nil` if the peer sent none. No events
     /// follow.

@@ -9,7 +9,8 @@ struct OpenFrame: Sendable {
     var remaining: Int
 }
 
-/// A data message that is being assembled, because it is compressed or spans several frames or reads.
+/// A text or binary message that is being assembled. This is needed if the message is compressed, is fragmented, or
+/// arrives in several reads.
 struct OpenMessage: ~Copyable {
     /// Whether the first fragment has arrived and the last one has not.
     private(set) var isOpen = false
@@ -32,9 +33,9 @@ struct OpenMessage: ~Copyable {
     /// The number of compressed bytes so far; `nil` if the message is not compressed.
     var compressedCount: Int? { inflater?.inputCount }
 
-    /// Appends a part of a fragment.
+    /// Appends a piece of a frame's payload.
     /// - Parameters:
-    ///   - remaining: how many bytes of the fragment remain, including this part.
+    ///   - remaining: the number of payload bytes left in the frame, including `piece`.
     ///   - limit: the size limit of the decompressed message in bytes.
     mutating func append(
         _ piece: UnsafeRawBufferPointer, _ mask: MaskingKey, expecting remaining: Int, limit: Int
@@ -80,7 +81,8 @@ struct OpenMessage: ~Copyable {
         guard inflater.isComplete else { throw .compressedDataInvalid }
     }
 
-    /// Appends the decompressed bytes. Decompresses at most one byte more than the limit.
+    /// Decompresses the pending input and appends the result. To detect an oversized message, it decompresses at most
+    /// one byte beyond `limit`.
     private mutating func appendDecompressed(_ inflater: Inflater, limit: Int) throws(ProtocolViolation) {
         while true {
             let before = payload.count
@@ -98,16 +100,15 @@ struct OpenMessage: ~Copyable {
 extension [UInt8] {
     /// Makes room for `added` more bytes.
     ///
-    /// The buffer grows to between 1.25 and 2 times the needed size. Within that range, it grows just enough to hold
-    /// the `expected` bytes. The minimum of 25 % spare room ensures that a message of many small fragments is not
-    /// copied for each fragment.
+    /// The new capacity aims to fit `expected` more bytes, but is kept between 1.25 and 2 times the size that is needed
+    /// now. Without the lower bound, a message of many small fragments would be copied again for each fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }
         reserveCapacity(Swift.max(needed, Swift.min(needed * 2, count + expected), needed + needed / 4))
     }
 
-    /// Appends a part of a payload and XORs it with `mask`.
+    /// XORs `piece` with `mask` and appends the result.
     mutating func append(_ piece: UnsafeRawBufferPointer, combinedWith mask: MaskingKey) {
         let before = count
         append(contentsOf: piece)

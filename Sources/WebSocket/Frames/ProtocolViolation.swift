@@ -1,6 +1,6 @@
 /// A violation of RFC 6455 or RFC 7692 by the peer. The connection must be closed.
 package enum ProtocolViolation: Error, Equatable, Sendable, CustomStringConvertible {
-    /// A reserved bit is set that no negotiated extension uses (§5.2).
+    /// The frame sets a reserved bit, and no negotiated extension uses that bit (§5.2).
     case reservedBits
     /// A reserved opcode (§5.2).
     case reservedOpcode(UInt8)
@@ -31,7 +31,7 @@ package enum ProtocolViolation: Error, Equatable, Sendable, CustomStringConverti
     /// A compressed message that cannot be decompressed (RFC 7692 §7.2.2).
     case compressedDataInvalid
 
-    /// The code for our close frame.
+    /// The close code to send to the peer.
     package var code: CloseCode {
         switch self {
         case .reservedBits, .reservedOpcode, .unmasked, .masked, .controlFragmented, .controlTooLong, .lengthNotMinimal,
@@ -42,7 +42,7 @@ package enum ProtocolViolation: Error, Equatable, Sendable, CustomStringConverti
         }
     }
 
-    /// The reason for our close frame, at most 123 bytes.
+    /// The reason text to send to the peer in the close frame, at most 123 bytes.
     package var reason: String {
         switch self {
         case .reservedBits: "a reserved bit is set that no agreed extension uses"

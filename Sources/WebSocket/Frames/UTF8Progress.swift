@@ -8,10 +8,11 @@ struct UTF8Progress {
     private var lowest: UInt8 = 0x80
     private var highest: UInt8 = 0xBF
 
-    /// Whether the text may end here, because no character is incomplete.
+    /// Whether the bytes so far end at a character boundary, so that the text may end here.
     var isComplete: Bool { missing == 0 }
 
-    /// Validates the next part. Returns whether the text can still be valid UTF-8.
+    /// Validates the next part of the text. Returns false if it finds an invalid byte. A part may end in the middle of
+    /// a character.
     mutating func validate(_ bytes: UnsafeRawBufferPointer) -> Bool {
         var position = 0
         while position < bytes.count {

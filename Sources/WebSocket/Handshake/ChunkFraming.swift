@@ -1,4 +1,4 @@
-/// Finds the end of a chunked body (RFC 9112 §7.1): chunk sizes, data and trailers.
+/// Finds the end of a chunked HTTP body by parsing its chunk sizes, data and trailers (RFC 9112 §7.1).
 struct ChunkFraming {
     private enum State {
         case size(digits: Int)
@@ -16,7 +16,8 @@ struct ChunkFraming {
         case invalid
     }
 
-    /// The maximum number of hexadecimal digits in a size: 15, so that no sum of sizes overflows.
+    /// The maximum number of hexadecimal digits in a chunk size. The limit of 15 prevents overflow when sizes are
+    /// added.
     static let sizeDigits = 15
 
     private var state = State.size(digits: 0)

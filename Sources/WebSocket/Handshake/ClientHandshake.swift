@@ -30,7 +30,7 @@ package struct ClientHandshake: Sendable {
     package struct Agreement: Equatable, Sendable {
         /// The chosen subprotocol; `nil` for none.
         package let subprotocol: String?
-        /// The length of the response. Frames follow it.
+        /// The length of the HTTP response in bytes. Any bytes after it are WebSocket frames.
         package let consumed: Int
     }
 

@@ -14,7 +14,7 @@ struct ExtensionOffer: Equatable {
     /// The header is malformed.
     struct Malformed: Error, Equatable {}
 
-    /// Parses all lines of the header as one list. Ignores empty items (RFC 9110 §5.6.1).
+    /// Parses the values of all `Sec-WebSocket-Extensions` headers as one list. Ignores empty items (RFC 9110 §5.6.1).
     static func parse(_ lines: [String]) throws(Malformed) -> [ExtensionOffer] {
         var offers: [ExtensionOffer] = []
         for line in lines {

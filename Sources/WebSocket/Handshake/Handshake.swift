@@ -4,7 +4,7 @@ package enum Handshake {
     package struct Acceptance: Equatable, Sendable {
         /// The complete 101 response.
         package let response: [UInt8]
-        /// The chosen subprotocol; `nil` if the server supports none that the client offered.
+        /// The chosen subprotocol; `nil` if the client offered no subprotocol that the server supports.
         package let subprotocol: String?
         /// The negotiated compression; `nil` for none.
         package let deflate: DeflateAgreement?

@@ -1,9 +1,11 @@
 import COpenSSL
 
-/// The client's key, and the server's proof that it has read the key (RFC 6455 §4.2.2).
+/// Validates the client's `Sec-WebSocket-Key`, and computes `Sec-WebSocket-Accept` from it. That header proves that the
+/// server has read the key (RFC 6455 §4.2.2).
 enum HandshakeKey {
     private static let suffix = Array("258EAFA5-E914-47DA-95CA-C5AB0DC85B11".utf8)
-    /// Fetched once, because OpenSSL takes longer to look up the algorithm than to hash a key. It is immutable.
+    /// OpenSSL's SHA-1 algorithm. It is fetched only once, because the lookup takes longer than hashing a key. The
+    /// object is immutable, so threads can share it.
     nonisolated(unsafe) private static let sha1 = EVP_MD_fetch(nil, "SHA1", nil)
 
     /// Whether a key is the base64 of 16 bytes.

@@ -1,4 +1,4 @@
-/// The reason why the server refuses a handshake, and the HTTP response.
+/// The reason why the server refuses a handshake. Also provides the HTTP response to send.
 package enum HandshakeRefusal: Error, Equatable, Sendable, CustomStringConvertible {
     /// The method is not GET.
     case methodNotGet
@@ -16,7 +16,7 @@ package enum HandshakeRefusal: Error, Equatable, Sendable, CustomStringConvertib
     case keyInvalid
     /// `Sec-WebSocket-Extensions` is malformed (RFC 6455 §9.1).
     case extensionsInvalid
-    /// The request has a body, which would be parsed as frames.
+    /// The request has a body. After an upgrade, the body would be mistaken for WebSocket frames.
     case bodyUnexpected
 
     /// The HTTP status.

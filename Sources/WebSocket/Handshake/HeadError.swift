@@ -1,12 +1,12 @@
-/// The reason why bytes are not the head of an HTTP/1 message.
+/// An error in the head (the first line and the headers) of an HTTP/1 message.
 package enum HeadError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The head is longer than the limit.
     case tooLarge(limit: Int)
     /// The first line is not a valid request line or status line.
     case startLineInvalid
-    /// The path or the query encodes more than this many non-ASCII bytes in a row.
+    /// After percent-decoding, the path or the query has more than `nonASCIILimit` consecutive non-ASCII bytes.
     case targetInvalid(nonASCIILimit: Int)
-    /// A header is malformed. `line` counts the header lines from 1.
+    /// A header is malformed. `line` is the header's position, where 1 is the first header.
     case fieldInvalid(line: Int)
 
     /// A phrase for logs and responses.

@@ -7,7 +7,7 @@ struct HeadLines {
     /// The length of the head, including the empty line.
     let count: Int
 
-    /// Parses the head up to the empty line. Returns `nil` if it is incomplete.
+    /// Parses the head, which ends with an empty line. Returns `nil` if more bytes are needed.
     static func parse(_ bytes: UnsafeRawBufferPointer, limit: Int) throws(HeadError) -> HeadLines? {
         guard let count = end(bytes, limit: limit) else {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
@@ -39,7 +39,7 @@ struct HeadLines {
     /// Browsers send about this many headers.
     private static let usualFieldCount = 16
 
-    /// Returns the end of the head, or `nil` if it is not within the limit.
+    /// Returns the offset just after the head, or `nil` if the head does not end within the first `limit` bytes.
     private static func end(_ bytes: UnsafeRawBufferPointer, limit: Int) -> Int? {
         let count = min(bytes.count, limit)
         guard count >= 4 else { return nil }

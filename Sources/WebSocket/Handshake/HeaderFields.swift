@@ -1,6 +1,6 @@
-/// The headers of an HTTP/1 message, in order. Names are compared ignoring case.
+/// The headers of an HTTP/1 message, in order. Header names are case-insensitive.
 ///
-/// Browsers send many headers that nobody reads. So a value becomes a string only when a caller asks for it.
+/// Browsers send many headers that Roost never reads, so a value is converted to a `String` only on request.
 package struct HeaderFields: Equatable, Sendable {
     /// The position of one header in the head.
     struct Field: Equatable {
@@ -26,7 +26,7 @@ package struct HeaderFields: Equatable, Sendable {
     /// Returns the value of the first header with this name, or `nil` if there is none.
     package subscript(name: StaticString) -> String? { fields.first { matches($0.name, name) }.map { text($0.value) } }
 
-    /// Returns the value of the header with this name, or `nil` if there is not exactly one.
+    /// Returns the value of the header with this name, or `nil` if the header is missing or repeated.
     func only(_ name: StaticString) -> String? { count(of: name) == 1 ? self[name] : nil }
 
     /// Returns the values of all headers with this name.

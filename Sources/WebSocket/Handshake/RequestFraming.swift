@@ -1,18 +1,18 @@
 /// Finds the boundaries of requests on an HTTP/1 connection (RFC 9112 §6). Skips bodies without storing them.
 ///
-/// It accepts only unambiguous boundaries. A request is ambiguous if it has two lengths, both a length and chunks, or
-/// an invalid line ending. After such a request, all further calls of ``next(_:)`` return ``Step/unclear``. This
-/// prevents request smuggling.
+/// To prevent request smuggling, the parser refuses requests with ambiguous boundaries. A request is ambiguous if it
+/// has two `Content-Length` headers, combines `Content-Length` with chunks, or has an invalid line ending. After such a
+/// request, all further calls of ``next(_:)`` return ``Step/unclear``.
 package struct RequestFraming: Sendable {
     /// What the next bytes are.
     package enum Step: Equatable, Sendable {
-        /// A complete head of `count` bytes. Its body or the next request follows.
+        /// A complete request head (request line and headers) of `count` bytes. The body or the next request follows.
         case head(RequestHead, count: Int)
-        /// This many bytes belong to a body, or lie between two requests.
+        /// The number of bytes that belong to a body, or to an empty line between two requests.
         case pass(Int)
         /// More bytes are needed.
         case incomplete
-        /// The last request has ended. The connection must not be reused (RFC 9112 §9.3).
+        /// The final request on this connection has ended. The connection must not be reused (RFC 9112 §9.3).
         case finished
         /// The boundaries are ambiguous. The parser never leaves this state.
         case unclear
@@ -33,7 +33,7 @@ package struct RequestFraming: Sendable {
     private var state = State.head
     private var isLast = false
 
-    /// Creates the state before the first request.
+    /// Creates a parser for a new connection.
     ///
     /// - Parameter headLimit: the size limit of a head in bytes.
     package init(headLimit: Int = RequestHead.defaultLimit) { self.headLimit = headLimit }
@@ -46,7 +46,8 @@ package struct RequestFraming: Sendable {
         }
     }
 
-    /// Classifies the bytes at the start of the buffer. Pass the remaining bytes to the next call.
+    /// Classifies the bytes at the start of the buffer. If the result covers only part of the buffer, pass the rest to
+    /// the next call.
     package mutating func next(_ bytes: UnsafeRawBufferPointer) -> Step {
         switch state {
         case .unclear: return .unclear

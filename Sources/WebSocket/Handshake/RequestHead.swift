@@ -14,7 +14,7 @@ package struct RequestHead: Equatable, Sendable {
 
     /// Parses the head of a request.
     ///
-    /// - Parameter limit: the size limit of the head in bytes, including its empty line.
+    /// - Parameter limit: the size limit of the head in bytes, including the empty line that ends it.
     /// - Returns: the head and its length, or `nil` if more bytes are needed.
     package static func parse(
         _ bytes: UnsafeRawBufferPointer, limit: Int = defaultLimit
@@ -41,8 +41,8 @@ package struct RequestHead: Equatable, Sendable {
     /// The maximum number of consecutive non-ASCII bytes in the decoded path. A topic name has at most 255 bytes.
     private static let pathNonASCIILimit = 256
 
-    /// Refuses a target that decodes to a long run of non-ASCII bytes. These bytes could be combining marks, which
-    /// Swift compares in quadratic time.
+    /// Refuses a target that contains too many consecutive non-ASCII bytes after percent-decoding. These bytes could be
+    /// Unicode combining marks, and Swift takes quadratic time to compare strings with long runs of such marks.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
         // A percent-encoded byte takes three characters, so a short target cannot exceed the limit.
@@ -79,7 +79,8 @@ package struct RequestHead: Equatable, Sendable {
         version == "HTTP/1.1" && fields.list("Expect", contains: "100-continue")
     }
 
-    /// The head without its `Upgrade` headers, which a server may ignore (RFC 9110 §7.8). `nil` if it has none.
+    /// The bytes of the head with all `Upgrade` headers removed; `nil` if there is no such header. A server may ignore
+    /// these headers (RFC 9110 §7.8).
     package var bytesWithoutUpgrade: [UInt8]? {
         guard fields["Upgrade"] != nil else { return nil }
         return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: "Upgrade"))\r\n".utf8)
@@ -102,8 +103,8 @@ package struct RequestHead: Equatable, Sendable {
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. The value of a
     /// parameter without `=` is empty.
     ///
-    /// A malformed value is returned undecoded, so that the caller refuses it instead of treating the parameter as
-    /// missing.
+    /// If the value cannot be decoded, it is returned as it was sent. This lets the caller refuse the value; `nil`
+    /// would look like a missing parameter.
     package func queryItem(_ name: String) -> String? {
         guard let mark = queryMark else { return nil }
         for item in target.utf8[target.utf8.index(after: mark)...].split(separator: UInt8(ascii: "&")) {

@@ -18,7 +18,7 @@ package enum RequestProblem: Error, Equatable, Sendable, CustomStringConvertible
         }
     }
 
-    /// A sentence for the client.
+    /// The error message for the client.
     package var description: String {
         switch self {
         case .head(let error): "the request's head is invalid: \(error.description)"
