@@ -73,7 +73,7 @@ struct LoadOptions: ParsableArguments {
     /// When to stop publishing.
     var end: LoadEnd { messages.map(LoadEnd.messages) ?? .after(.seconds(seconds)) }
 
-    /// The settings, with publishers and subscribers distributed over all addresses.
+    /// Builds the settings of the load test. Publishers and subscribers are both distributed over all addresses.
     func settings() throws(CommandFailure) -> LoadSettings {
         let addresses = try client.addresses()
         guard !addresses.contains(where: \.isSecure) else {

@@ -40,7 +40,8 @@ struct ClientOptions: ParsableArguments {
         return addresses
     }
 
-    /// Returns another cluster member's client-facing address. Uses TLS if the first configured address does.
+    /// Returns another cluster member's client-facing address. The result is a TLS address if the first configured
+    /// address uses TLS.
     func address(of member: JSONView) throws(CommandFailure) -> ServerAddress {
         let first = try addresses()[0]
         let hostPort = member[first.isSecure ? "tlsListen" : "listen"]?.string

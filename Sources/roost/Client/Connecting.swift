@@ -9,10 +9,10 @@ enum RetryPolicy {
     case untilConnected
 }
 
-/// Runs a command's work with a client, and closes the client.
+/// Creates a client, calls `work` with it, and then closes the client.
 ///
-/// The client library retries forever, which is right for applications. A command must instead fail if no node can be
-/// reached.
+/// The client library retries forever, which is right for applications. But a command must fail if no node is
+/// reachable, so this function throws when `retryPolicy` says to stop.
 func withClient<Result: Sendable>(
     _ addresses: [ServerAddress], token: String?, _ retryPolicy: RetryPolicy = .untilUnreachable,
     _ work: @escaping @Sendable (RoostClient) async throws -> Result
@@ -97,7 +97,7 @@ private func watch(
 }
 
 extension Disconnection {
-    /// Whether this connection used the given address.
+    /// Whether the connection that ended was a connection to `other`.
     fileprivate func isOf(_ other: ServerAddress) -> Bool {
         (try? NodeURL(other.description)).map { "\($0)" == address } ?? false
     }

@@ -2,8 +2,8 @@ import JSON
 
 /// Selects the nodes that a command queries over REST.
 enum NodeClients {
-    /// If `all` is set, returns a client and the node name for every live node. Otherwise returns one unnamed client
-    /// for the first address that responds.
+    /// If `all` is true, returns one client per live node, together with the node's name. Otherwise returns a single
+    /// client, which uses the first address that responds; the node name is then empty.
     static func of(_ client: ClientOptions, all: Bool) async throws -> [(node: String, rest: RESTClient)] {
         let first = try RESTClient(client)
         guard all else { return [("", first)] }

@@ -16,7 +16,8 @@ struct NodeMetrics: Sendable {
         self.samples = samples
     }
 
-    /// The values of all series of a metric, or of those with a label such as `id="7"`.
+    /// Returns the value of each series of a metric. If `label` is given, such as `id="7"`, returns only the values of
+    /// the series with that label.
     func values(_ name: String, _ label: String = "") -> [Double] {
         (samples[name[...]] ?? []).filter { label.isEmpty || $0.labels.contains(label) }.map(\.value)
     }
@@ -33,8 +34,8 @@ struct NodeMetrics: Sendable {
     }
 }
 
-/// Runs a task with a timeout. The timeout is needed because a node whose process is suspended accepts connections but
-/// never responds.
+/// Runs `body` and throws if it takes longer than `limit`. A node whose process is suspended still accepts connections
+/// but never responds, so a request without a timeout would hang.
 func answer<Value: Sendable>(
     within limit: Duration, _ body: @escaping @Sendable () async throws -> Value
 ) async throws -> Value {

@@ -3,7 +3,7 @@ import NIOCore
 import NIOHTTP1
 import RoostClient
 
-/// A REST client with one connection per request. It tries the nodes in turn.
+/// A REST client that opens a new connection for each request. If a node is unreachable, it tries the next one.
 struct RESTClient {
     let addresses: [ServerAddress]
     let token: String?
@@ -28,7 +28,8 @@ struct RESTClient {
         token = options.bearer
     }
 
-    /// Sends a request and returns the JSON response, or only its `data` field if there is one.
+    /// Sends a request and parses the JSON response. Returns the `data` field, or the whole response if there is no
+    /// such field.
     func call(_ method: HTTPMethod, _ path: String, body: [UInt8]? = nil) async throws(CommandFailure) -> JSONView {
         let (status, bytes, address) = try await send(method, path, body)
         return try read(status, bytes, from: address)
@@ -65,7 +66,8 @@ struct RESTClient {
         do throws(JSONError) {
             view = try JSONView(parsing: bytes)
         } catch {
-            // A node that is starting or stopping responds with a line of text; a proxy may send a whole page.
+            // The body is not JSON, so report only its first line. A node that is starting or stopping responds with
+            // one line of text, but a proxy may send a whole page.
             let line = String(decoding: bytes.prefix { $0 != UInt8(ascii: "\n") }.prefix(200), as: UTF8.self)
             throw .broken("\(address) responded with status \(status)\(line.isEmpty ? "" : ": ")\(line)")
         }
@@ -76,7 +78,7 @@ struct RESTClient {
             message: error?["message"]?.string ?? "refused without a reason")
     }
 
-    /// Passes each line of a streamed response to `receive`, except for empty lines.
+    /// Reads a streamed response, parses each non-empty line as JSON, and passes the result to `receive`.
     func lines(_ path: String, receive: (JSONView) throws -> Void) async throws {
         var failure = CommandFailure.unreachable("no address was given")
         for address in addresses {

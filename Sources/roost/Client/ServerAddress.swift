@@ -1,10 +1,11 @@
 import Model
 
-/// A node's client-facing address: `http://HOST:PORT`, `https:`, `ws:`, `wss:`, or `HOST:PORT`.
+/// A node's client-facing address, written as `HOST:PORT` with an optional scheme: `http://`, `https://`, `ws://` or
+/// `wss://`.
 struct ServerAddress: Equatable, Sendable, CustomStringConvertible {
     let hostPort: HostPort
     let isSecure: Bool
-    /// A PEM file with the CA of the node's certificate; nil for the CAs that the system trusts.
+    /// The path of a PEM file with the CA that signed the node's certificate. If nil, the system's CAs are used.
     var authorityFile: String?
 
     /// The default port.
@@ -12,7 +13,7 @@ struct ServerAddress: Equatable, Sendable, CustomStringConvertible {
     /// The default port with TLS.
     static let securePort: UInt16 = 6443
 
-    /// Parses an address. A path is ignored. Nil if there is no host.
+    /// Parses an address and ignores any path in it. Returns nil if the host is missing or the scheme is unknown.
     init?(_ text: String) {
         var rest = text[...]
         var isSecure = false

@@ -39,15 +39,17 @@ extension ClusterCommand {
 
 /// Checks whether every cluster member has replicated all records that existed when the check started.
 private struct CatchingUp {
-    /// The minimum number of members to wait for. It is needed because a node that has just started lists only itself.
+    /// The minimum number of members to wait for. A node that has just started lists only itself as a member, so
+    /// without this minimum the check could succeed too early.
     let fewest: Int
-    /// The position that every member must reach in each journal (sequence of records). The target is set once, when
-    /// all members have answered for the first time. It is the highest position that any member has synced by then.
+    /// The position that every member must reach in each journal (sequence of records). It is set in the first round in
+    /// which all members answer, and never changes. For each journal, it is the highest synced position that any member
+    /// reported in that round.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }
 
-    /// Queries every member. Returns what is still missing, or nil if the cluster is up to date.
+    /// Queries every member once. Returns the reason to keep waiting, or nil if the cluster is up to date.
     mutating func advance(_ client: ClientOptions) async -> String? {
         var holdings: [(name: String, vector: [String: UInt64])] = []
         do {

@@ -150,7 +150,7 @@ struct ClusterCommand: AsyncParsableCommand {
         }
     }
 
-    /// A client for an action that must not fail over to another node.
+    /// Returns a client for an action that must not fail over to another node. Throws if several addresses were given.
     private static func oneNode(_ client: ClientOptions, _ meaning: String) throws(CommandFailure) -> RESTClient {
         guard try client.addresses().count == 1 else { throw .configuration("give exactly one --url: \(meaning)") }
         return try RESTClient(client)

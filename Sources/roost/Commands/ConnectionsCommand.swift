@@ -68,7 +68,7 @@ extension ConnectionsCommand {
             return Double(Self.number(connection[name])) ?? 0
         }
 
-        /// The original text of a number; 0 if it is missing.
+        /// Returns a JSON number as text, exactly as the node sent it; "0" if the number is missing.
         static func number(_ view: JSONView?) -> String {
             view.map { String(decoding: $0.bytes, as: UTF8.self) } ?? "0"
         }

@@ -68,7 +68,8 @@ struct PublishCommand: AsyncParsableCommand {
     }
 
     private func publish(_ line: String, with roost: RoostClient) throws -> Publication {
-        // Always request an ack, because otherwise a refusal would go unnoticed.
+        // Request an ack even with `--ack none`. Otherwise the command would not notice if the node refused the
+        // message.
         let acknowledgement = ack == "none" ? .accepted : Acknowledgement(rawValue: ack) ?? .accepted
         return try roost.enqueue(
             topic, (try? JSONValue(parsing: line)) ?? .text(line), acknowledgement: acknowledgement, event: event,
@@ -117,7 +118,7 @@ final class InputLines: Sendable {
     func acknowledged() { semaphore.signal() }
 }
 
-/// Reads standard input as lines of bytes, which may not be valid UTF-8.
+/// Reads standard input line by line. Returns raw bytes, because a line might be invalid UTF-8.
 private struct StandardInput {
     private var held: [UInt8] = []
     private var first = 0

@@ -1,6 +1,7 @@
 import ArgumentParser
 
-/// `roost ready`: a health check for places without an HTTP client, such as the container image.
+/// `roost ready`: checks whether a node is ready. It is for environments that have no HTTP client, such as Roost's
+/// container image.
 struct ReadyCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "ready", abstract: "Check whether a node is ready for clients.",

@@ -117,7 +117,7 @@ struct Serve: AsyncParsableCommand {
     @OptionGroup(title: "Limits")
     var limits: LimitFlags
 
-    /// The flags that were set, as the first layer of settings.
+    /// The settings that were given as command-line flags.
     private var flags: SettingLayer {
         var values = limits.values
         let single: [(SettingKey, String?)] = [

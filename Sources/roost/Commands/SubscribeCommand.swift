@@ -66,9 +66,10 @@ struct SubscribeCommand: AsyncParsableCommand {
         }
         defer { gaps.cancel() }
         for try await event in subscription {
-            // If several filters match a message, write the message only once.
+            // Skip the message if an earlier filter also matches it. That filter's subscription prints it.
             if others.contains(where: { topicMatches($0, event.topic) }) { continue }
-            // Messages beyond the requested count are not acknowledged, so they go to another group member.
+            // If `--count` has been reached, stop without acknowledging the message. It then goes to another group
+            // member.
             guard progress.write({ write(event) }) else { return }
             if ack { try await acknowledge(event, of: subscription) }
             if progress.isFinished { return }
@@ -79,11 +80,12 @@ struct SubscribeCommand: AsyncParsableCommand {
         do {
             try await subscription.acknowledge(event)
         } catch let error as RoostError where error.code == .disconnected {
-            // The node is gone, so the message may be delivered to another group member.
+            // Ignore the error. The connection was lost, so the unacknowledged message may go to another group member.
         }
     }
 
-    /// Parses `beginning`, `last:N`, a time, or a cursor as an object or compact text.
+    /// Parses the value of `--since`: `beginning`, `last:N`, a time, or a cursor. A cursor is either a JSON object or a
+    /// compact string.
     private func start(_ text: String) -> Start {
         if text.hasPrefix("last:"), let count = Int(text.dropFirst(5)) { return .last(count) }
         if text.hasPrefix("{"), let object = try? JSONValue(parsing: text) { return Start(object) }
@@ -104,7 +106,8 @@ struct SubscribeCommand: AsyncParsableCommand {
 
         var isFinished: Bool { remaining.withLock { $0 == 0 } }
 
-        /// Writes a message. Returns false if the requested count was already reached.
+        /// Calls `body` to write a message, and counts the message. Returns false without calling `body` if `--count`
+        /// has already been reached.
         func write(_ body: () -> Void) -> Bool {
             remaining.withLock { remaining in
                 guard remaining != 0 else { return false }

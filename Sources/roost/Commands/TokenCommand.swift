@@ -69,7 +69,8 @@ struct TokenCommand: AsyncParsableCommand {
     }
 }
 
-/// Parses `90s`, `30m`, `12h` or `7d` as seconds, at most ten years; nil for anything else.
+/// Converts a duration such as `90s`, `30m`, `12h` or `7d` to seconds. Returns nil if the text is invalid or the
+/// duration exceeds ten years.
 func lifetime(_ text: String) -> Int64? {
     let units: [Character: Int64] = ["s": 1, "m": 60, "h": 3_600, "d": 86_400]
     guard let last = text.last, let unit = units[last], let number = Int64(text.dropLast()), number > 0,

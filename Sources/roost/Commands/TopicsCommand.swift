@@ -152,7 +152,7 @@ struct TopicsCommand: AsyncParsableCommand {
 
         var hasLimit: Bool { retentionMessages != nil || retentionBytes != nil || retentionSeconds != nil }
 
-        /// Writes the options as fields of an open JSON object.
+        /// Writes the options as JSON fields. The caller must already have begun the object.
         func write(to writer: inout JSONWriter, withRetention: Bool) {
             if let permission {
                 writer.key("permission")
@@ -203,8 +203,8 @@ struct TopicsCommand: AsyncParsableCommand {
         func run() async throws {
             let rest = try RESTClient(client)
             let letters = try await rest.call(.GET, "/api/v1/topics/\(pathSegment("$dead/" + name))")
-            // Count the dead letters once, at the start. A message that fails again becomes a new dead letter, and must
-            // not be retried a second time.
+            // Count the dead letters once, at the start. A retried message that fails again becomes a new dead letter,
+            // and this loop must not retry it again.
             let all = letters["messages"]?.unsigned ?? 0
             var (done, since): (UInt64, String) = (0, "beginning")
             while done < all {

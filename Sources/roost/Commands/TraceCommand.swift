@@ -49,8 +49,8 @@ struct TraceCommand: AsyncParsableCommand {
     }
 }
 
-/// Formats a trace event as a line of text: the time, the last characters of the message's id, what happened, and to
-/// whom. Returns nil for events that are not shown to people.
+/// Formats a trace event as a line of text. The line shows the time, the last 8 characters of the message id, what
+/// happened, and which client or node was affected. Returns nil for events that the text output omits.
 private func line(for event: JSONView, isFollowing: Bool) -> String? {
     func text(_ name: String) -> String { event[name]?.string ?? "" }
     func column(_ word: String) -> String { word + String(repeating: " ", count: max(1, 14 - word.count)) }

@@ -7,9 +7,9 @@ struct ClusterChecks: Sendable {
     private let nodes: [Node]
     private let token: String?
 
-    /// A cluster member is reported if it lags by more than this many records.
+    /// The check warns about a member that is more than this many records behind.
     private static let lagLimit = 10_000.0
-    /// If clocks differ by more than this many seconds, the check reports it. Clock skew makes messages appear in the
+    /// The largest accepted difference between two members' clocks, in seconds. Clock skew makes messages appear in the
     /// wrong order.
     private static let clockLimit = 0.5
     private static let timeout: Duration = .seconds(5)
@@ -19,7 +19,7 @@ struct ClusterChecks: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether the node that returned the member list can replicate to this member.
+        /// Whether this member has a replication connection to the node that supplied the member list.
         let isConnected: Bool
         let address: ServerAddress?
         /// Why this member does not accept messages; nil if it accepts them.
@@ -41,8 +41,8 @@ struct ClusterChecks: Sendable {
         let members = (status["members"]?.elements() ?? []).filter { $0["state"]?.string != "left" }
         let found = members.map { member in
             let id = member["id"]?.string ?? ""
-            // For the node that returned the member list, use the address that the user gave. It may differ from the
-            // address that the node advertises.
+            // The node that returned the member list is contacted at the address that the user gave, because its
+            // advertised address may be different.
             let isFirst = id == status["node"]?["id"]?.string
             return Node(
                 name: member["name"]?.string ?? "?", id: id, state: member["state"]?.string ?? "?",
@@ -124,8 +124,8 @@ struct ClusterChecks: Sendable {
             "Synchronise both with chrony or systemd-timesyncd. The order and expiry of messages depend on them.")
     }
 
-    /// Detects nodes with a different cluster key or name. Their attempts to join increase the count of refused
-    /// packets.
+    /// Detects nodes that try to join with the wrong cluster key or cluster name. Members refuse packets from such
+    /// nodes, so this check looks for a rising count of refused packets.
     private func strangers() async -> [Finding] {
         let before = reporting.map { ($0, $0.refusals) }.filter { $0.1 > 0 }
         var findings: [Finding] = []
@@ -200,7 +200,8 @@ struct ClusterChecks: Sendable {
 extension ClusterChecks.Node {
     fileprivate var isRunning: Bool { state == "alive" || state == "suspect" }
 
-    /// How many times this member has refused packets from nodes with a different cluster key or name.
+    /// The number of packets that this member has refused because the sender had a different cluster key or cluster
+    /// name.
     fileprivate var refusals: Double {
         ["forged", "unknownKey", "wrongCluster"].reduce(0) { sum, reason in
             ["roost_gossip_packets_refused_total", "roost_bus_frames_refused_total"].reduce(sum) {

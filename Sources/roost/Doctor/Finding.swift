@@ -52,6 +52,6 @@ struct Finding: Sendable {
 }
 
 extension String {
-    /// The text, padded to a width with at least one space.
+    /// Appends spaces until the string is `width` characters long. Always appends at least one space.
     func padded(to width: Int) -> String { self + String(repeating: " ", count: max(1, width - count)) }
 }

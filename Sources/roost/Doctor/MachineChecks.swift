@@ -6,7 +6,7 @@ import Runtime
 /// Checks whether this machine is suitable for a node.
 struct MachineChecks {
     let configuration: NodeConfiguration
-    /// The process that uses the data directory, or used it last.
+    /// The id of the process that is using the data directory or used it last. It is read from the lock file.
     private let node: Int32?
 
     init(_ configuration: NodeConfiguration) {
@@ -109,7 +109,8 @@ struct MachineChecks {
     private func disk() -> [Finding] {
         let directory = configuration.dataDirectory
         var path = directory
-        // The node creates its data directory, so check the nearest parent directory that exists.
+        // The data directory may not exist until the node creates it. In that case, check the nearest existing parent
+        // directory.
         while access(path, F_OK) != 0, path != "/", path != "." {
             let parent = path.split(separator: "/", omittingEmptySubsequences: false).dropLast().joined(separator: "/")
             path = parent.isEmpty ? (path.hasPrefix("/") ? "/" : ".") : parent
@@ -142,7 +143,8 @@ struct MachineChecks {
         return findings
     }
 
-    /// Finds file systems that do not store synced data permanently (`statfs(2)`).
+    /// Returns a warning if `path` is on a file system that is unsafe for durable data: tmpfs, a container's overlay,
+    /// or NFS (`statfs(2)`).
     private func fileSystem(of path: String) -> Finding? {
         var system = statfs()
         guard statfs(path, &system) == 0 else { return nil }

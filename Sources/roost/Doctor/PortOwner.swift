@@ -1,12 +1,12 @@
 import Glibc
 import Model
 
-/// Whether a node can listen at an address, and which process uses that address (`proc_pid_net(5)`).
+/// Whether a node can listen at an address. If the port is taken, also tells which process has it (`proc_pid_net(5)`).
 enum PortState: Sendable {
     case free
     /// The port is in use. The owner is nil if the system does not identify the process.
     case taken(PortOwner?)
-    /// No process can listen at the address, for the given reason.
+    /// Listening at the address is impossible for a reason other than a port in use, such as an unknown host name.
     case impossible(String)
 
     /// Tries to bind a socket to the address, and then closes the socket.
@@ -60,7 +60,7 @@ struct PortOwner: Sendable {
         return nil
     }
 
-    /// The inodes of sockets that are bound to a port; for TCP, only listening ones.
+    /// Returns the inodes of the sockets that are bound to `port`. For TCP, includes only listening sockets.
     private static func sockets(at port: UInt16, isDatagram: Bool) -> [Substring] {
         let listening = "0A"
         let hexadecimal = String(port, radix: 16, uppercase: true)

@@ -1,7 +1,7 @@
-/// The tables and triggers that the feed adds to the source database, if the operator allows it:
+/// The tables and triggers that `roost feed` adds to the source database when it runs with `--install`:
 ///
 /// - A *change table*, which lists the keys of changed rows.
-/// - Three triggers on each published table, which write to the change table.
+/// - Three triggers on each published table (insert, update and delete). The triggers write to the change table.
 /// - A table that holds the feed's id.
 struct ChangeTable {
     let file: SQLiteFile
@@ -44,7 +44,8 @@ struct ChangeTable {
             return
                 "INSERT INTO \(Self.name) (\"table\", \(names)) SELECT \(SQLiteFile.literal(table.name)), \(values)\(condition);"
         }
-        // A key change is recorded as a deletion of the old row and an insertion of a new row.
+        // If an update changes the primary key, the trigger records both keys. The feed then publishes a deletion for
+        // the old key and a row for the new key.
         let hasMoved = " WHERE NOT (" + keys.map { "OLD.\($0) IS NEW.\($0)" }.joined(separator: " AND ") + ")"
         let body =
             switch event {
@@ -99,7 +100,8 @@ struct ChangeTable {
         get throws(CommandFailure) { try file.rows("SELECT id FROM \(Self.identity)").first?[0].text ?? "" }
     }
 
-    /// The number of the latest change, even if its entry has been deleted; 0 if nothing has changed yet.
+    /// The sequence number of the latest change; 0 if nothing has changed yet. Deleting entries from the change table
+    /// does not affect this number.
     var newest: Int64 {
         get throws(CommandFailure) {
             try file.rows("SELECT seq FROM sqlite_sequence WHERE name = ?", [.text(Self.name)]).first?[0].integer ?? 0

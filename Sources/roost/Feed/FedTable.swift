@@ -11,7 +11,8 @@ struct FedTable: Equatable, Sendable {
     /// The maximum number of key columns.
     static let keyLimit = 8
 
-    /// Finds the tables that can be published, and the reasons why others cannot.
+    /// Returns the tables that can be published. Also returns the tables that cannot be published, each with the
+    /// reason.
     ///
     /// - Parameter wanted: the names of the tables to include; nil for all.
     static func all(
@@ -67,8 +68,8 @@ struct FedTable: Equatable, Sendable {
         }
     }
 
-    /// The row's key as text. If the key is a single number or string, it is used unchanged. Any other key becomes a
-    /// JSON array.
+    /// Converts a row's primary key to text. A key that is a single integer or string is used as it is. Any other key
+    /// becomes a JSON array.
     static func key(_ values: [SQLiteValue]) -> String {
         if values.count == 1, let key = values[0].key { return key }
         var writer = JSONWriter()

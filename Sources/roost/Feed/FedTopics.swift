@@ -1,11 +1,13 @@
 import JSON
 import Model
 
-/// Creates the feed's topics on the nodes, and reads them for comparison.
+/// Creates the topics that the feed publishes to. Also reads their rows, so that the feed can compare them with the
+/// database.
 struct FedTopics: Sendable {
     let client: RESTClient
 
-    /// Creates a table's topic if it does not exist. Throws if it exists but is not a table.
+    /// Creates the topic for a database table, unless the topic exists. Throws if the existing topic is not of the kind
+    /// `table`.
     func prepare(_ topic: TopicName) async throws(CommandFailure) {
         var writer = JSONWriter()
         writer.beginObject()
@@ -26,8 +28,8 @@ struct FedTopics: Sendable {
         }
     }
 
-    /// The rows of a topic: key → hash of the row's JSON. Two different rows have the same hash with a probability of
-    /// 2⁻⁶⁴.
+    /// Reads a topic and returns the hash of each row's JSON, by row key. The probability that two different rows have
+    /// the same hash is 2⁻⁶⁴.
     func rows(of topic: TopicName) async throws(CommandFailure) -> [String: Int] {
         var rows: [String: Int] = [:]
         var since = "beginning"

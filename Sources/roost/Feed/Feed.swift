@@ -1,13 +1,13 @@
 import Model
 
-/// Publishes a database: compares its tables with their topics once, then publishes changes.
+/// Publishes each table of a SQLite database to a topic, and keeps the topics up to date.
 ///
-/// The feed keeps no record of what it has published, other than the topics themselves. At each start, and after a
-/// schema change, it compares each table with its topic and publishes the differences. So nothing is lost or published
+/// The topics themselves are the only lasting record of what has been published. At each start, and after a schema
+/// change, the feed compares each table with its topic and publishes the differences. So nothing is lost or published
 /// twice, even if the database changed while the feed was stopped.
 ///
-/// Triggers record later changes in the ``ChangeTable``. The feed deletes an entry there after the node has
-/// acknowledged the changed row.
+/// Triggers record later changes in the ``ChangeTable``. For each entry, the feed publishes the changed row, waits for
+/// the node's acknowledgement, and then deletes the entry.
 final class Feed {
     private let file: SQLiteFile
     private let changes: ChangeTable
@@ -21,12 +21,12 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the newest change at the time when the table was last compared with its topic.
-    /// Changes up to this number are already published.
+    /// For each table, the newest change number that existed when the feed last compared the table with its topic. That
+    /// comparison published all of the table's changes up to this number.
     private var comparedThrough: [String: Int64] = [:]
-    /// For each row, the number of the newest change that is already published. The feed always publishes the current
-    /// value of a row, which may include changes that are still in the change table. The feed skips those changes when
-    /// it reaches them.
+    /// For each row, the number of the newest change that is already published. The feed always publishes a row's
+    /// current value. That value may already reflect later entries in the change table, so the feed uses this number to
+    /// skip those entries.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.
@@ -69,7 +69,7 @@ final class Feed {
             try await publish(ended.map { row(table.topic, $0, nil, newest) })
             count += ended.count
         }
-        // The comparison of the tables with their topics has already published these changes.
+        // Delete the changes that were recorded before the comparison began. The comparison has published them.
         try changes.deleteChanges(through: newest)
         comparedSchema = schema
         return count
@@ -129,8 +129,8 @@ final class Feed {
     // MARK: Following
 
     private func followChanges() async throws(CommandFailure) -> Int {
-        // Read the changes and the rows in one transaction, so that the value of each row includes all the changes that
-        // were read.
+        // Read the change entries and the rows in one transaction. Each row's value then reflects every entry that was
+        // read.
         let (last, newest, read, rows) = try file.transaction {
             () throws(CommandFailure) -> (Int64, Int64, [RowKey], [FedRow]) in
             let batch = try changes.changes(atMost: Self.batch)

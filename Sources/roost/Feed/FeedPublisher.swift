@@ -21,7 +21,8 @@ struct FeedPublisher: Sendable {
     /// The maximum size of a row's JSON in bytes. It is below a node's default message limit.
     static let rowLimit = 1_000_000
 
-    /// - Throws: `.unreachable` if no node accepted all rows. It is safe to publish them again.
+    /// - Throws: `.unreachable` if a connection failure or a temporary error left some rows unacknowledged. The caller
+    ///   can safely publish all the rows again.
     func publish(_ rows: [FedRow]) async throws(CommandFailure) {
         try await withClient(addresses, token: token) { roost in
             let publications = rows.map { roost.enqueue(attributes(of: $0), as: $0.messageID) }
@@ -29,7 +30,8 @@ struct FeedPublisher: Sendable {
                 do {
                     _ = try await publication.published
                 } catch let error as RoostError {
-                    // The deleted row does not exist in the topic: it was deleted before, or never published.
+                    // The feed tried to delete a row that is not in the topic. This is harmless: the row was already
+                    // deleted, or was never published.
                     if error.code == "ROW_NOT_FOUND" { continue }
                     guard Self.transient.contains(error.code) else { throw error }
                     throw CommandFailure.unreachable(error.description)

@@ -1,7 +1,8 @@
 import CSQLite
 import Glibc
 
-/// A SQLite database file to which other programs write. Used by one task only.
+/// A connection to a SQLite database file. Other programs may write to the file at the same time. Only one task may use
+/// this object.
 final class SQLiteFile {
     let path: String
     private var handle: OpaquePointer?

@@ -54,7 +54,7 @@ enum SQLiteValue: Hashable, Sendable {
 
     var integer: Int64? { if case .integer(let value) = self { value } else { nil } }
 
-    /// Writes the value as JSON: bytes as `{"base64": …}`, infinities as strings.
+    /// Writes the value as JSON. A blob becomes `{"base64": …}`, and an infinite number becomes a string.
     func write(to writer: inout JSONWriter) {
         switch self {
         case .null: writer.null()
@@ -70,7 +70,8 @@ enum SQLiteValue: Hashable, Sendable {
         }
     }
 
-    /// The value as a row's key; nil if the key must be written as a JSON array instead.
+    /// The text to use if this value alone is a row's primary key. Nil for NULL, floating-point numbers and blobs; such
+    /// keys are written as a JSON array.
     var key: String? {
         switch self {
         case .integer(let value): String(value)

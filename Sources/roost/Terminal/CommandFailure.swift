@@ -1,12 +1,12 @@
 import Glibc
 
-/// Why a command fails. The exit codes follow sysexits.h, except for 1.
+/// The reason why a command failed. `refused` exits with 1; the other exit codes follow sysexits.h.
 enum CommandFailure: Error {
     /// The broker refused the request.
     case refused(code: String, message: String)
     /// No node could be reached.
     case unreachable(String)
-    /// A reply violates the protocol, or the system failed.
+    /// A reply violated the protocol, or a local operation such as a system call failed.
     case broken(String)
     /// A later attempt may succeed, for example when a port is free again.
     case temporary(String)

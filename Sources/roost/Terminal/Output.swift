@@ -1,7 +1,7 @@
 import Glibc
 import JSON
 
-/// Makes `write` return an error if the reader has closed the pipe, instead of ending the process with a signal.
+/// Ignores `SIGPIPE`. A write to a closed pipe then returns an error instead of killing the process.
 func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
 
 /// Writes a line to standard output, unbuffered. Exits quietly if the reader has closed the pipe.
@@ -51,8 +51,8 @@ func table(_ rows: [[String]]) -> [String] {
 func table(of objects: [JSONView], fields: [String]) -> [String] {
     func cell(_ value: JSONView?) -> String {
         guard let value, !value.isNull, value.string != "" else { return "-" }
-        // Replace control characters. These texts come from clients, and the terminal would interpret such characters
-        // as commands.
+        // Replace control characters, because the terminal would interpret them as commands. The values come from
+        // clients and cannot be trusted.
         let text = value.string ?? String(decoding: value.bytes, as: UTF8.self)
         return text.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : String($0) }.joined()
     }

@@ -1,7 +1,8 @@
 import Glibc
 import Synchronization
 
-/// Takes over the whole terminal for full-screen output. ``close()`` restores its previous content and settings.
+/// Takes over the whole terminal for full-screen output. ``close()`` restores the terminal's previous content and
+/// settings.
 struct Screen: ~Copyable {
     private let before: termios
 
@@ -14,7 +15,7 @@ struct Screen: ~Copyable {
         guard isatty(STDOUT_FILENO) == 1, tcgetattr(STDIN_FILENO, &settings) == 0 else { return nil }
         before = settings
         settings.c_lflag &= ~tcflag_t(ICANON | ECHO)
-        // Reads return immediately.
+        // Make reads return immediately, even if no key was pressed.
         withUnsafeMutableBytes(of: &settings.c_cc) { ($0[Int(VMIN)], $0[Int(VTIME)]) = (0, 0) }
         tcsetattr(STDIN_FILENO, TCSANOW, &settings)
         for number in [SIGINT, SIGTERM, SIGHUP] {

@@ -121,7 +121,8 @@ private func number(_ value: Double?) -> String {
         ? "\((value * 10).rounded() / 10)" : "\(Int(value.rounded()))"
 }
 
-/// Replaces control characters, because names come from clients and must not control the terminal.
+/// Replaces control characters with `?`. Clients choose the names that are displayed, and must not be able to send
+/// commands to the terminal through them.
 private func printable(_ text: String) -> String {
     String(String.UnicodeScalarView(text.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : $0 }))
 }

@@ -1,6 +1,6 @@
 import JSON
 
-/// The activity of a cluster. Rates are per second since the previous update.
+/// The activity of a cluster. Each rate is a per-second average since the previous update.
 struct ClusterActivity: Sendable {
     var cluster = ""
     var nodes: [Node] = []
@@ -14,7 +14,7 @@ struct ClusterActivity: Sendable {
     struct Node: Sendable {
         let name: String
         let state: String
-        /// `published` and the properties after it are nil if their values are unknown.
+        /// Messages published per second. This property and the following ones are nil if unknown.
         var published: Double?
         var delivered: Double?
         var connections: Double?
@@ -53,8 +53,8 @@ actor ActivityWatch {
     private var counters: [String: (at: ContinuousClock.Instant, metrics: NodeMetrics)] = [:]
     private var heads: [String: (at: ContinuousClock.Instant, count: UInt64)] = [:]
     private var rates: [String: ClusterActivity.Topic] = [:]
-    /// The name of the last topic in the previous update, where the next update continues. Nil if that update reached
-    /// the end of the topic list.
+    /// The name of the last topic that the previous update listed. The next update starts after this topic. If nil, the
+    /// next update starts at the beginning of the topic list.
     private var lastName: String?
 
     /// The number of topics to query per update. Successive updates page through the remaining topics.

@@ -26,9 +26,9 @@ struct LastHour {
         }
     }
 
-    /// The activity as a table, oldest minute first. For published messages, the table shows the highest count of any
-    /// node, because each node counts the messages of the whole cluster. For deliveries, the table shows the sum,
-    /// because each node counts only its own.
+    /// The activity as a table, oldest minute first. Every node counts the published messages of the whole cluster, so
+    /// the table shows the highest of the nodes' rates. Every node counts only its own deliveries, so the table shows
+    /// the sum of those rates.
     var lines: [String] {
         var rows = [["TIME (UTC)", "PUBLISHED/S", "DELIVERED/S", "CONNECTIONS"]]
         for (time, nodes) in minutes.sorted(by: { $0.key < $1.key }) {

@@ -59,7 +59,8 @@ struct TopCommand: AsyncParsableCommand {
         for line in activity.lines(by: .name, atMost: 10) { writeLine(line) }
     }
 
-    /// Redraws until the user quits. Nodes are queried by another task, so that slow nodes do not delay keyboard input.
+    /// Redraws the screen until the user quits. A separate task queries the nodes, so that a slow node does not delay
+    /// keyboard input.
     private func show(_ first: ClusterActivity, _ watch: ActivityWatch, on screen: consuming Screen) async {
         let latest = Latest(first)
         let updating = Task {

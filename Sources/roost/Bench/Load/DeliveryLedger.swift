@@ -11,7 +11,8 @@ struct DeliveryLedger {
         var repeated = 0
         /// Messages that were delivered after a later one of the same stream.
         var outOfOrder = 0
-        /// Unexpected messages: the receiver had not subscribed to their topic, or they were never published.
+        /// Unexpected messages. Either the receiver had not subscribed to the message's topic, or the message was never
+        /// published.
         var strayed = 0
 
         var isEmpty: Bool { self == Faults() }
@@ -20,7 +21,7 @@ struct DeliveryLedger {
     private let plan: LoadPlan
     /// The next expected message number, by subscriber and stream.
     private var expected: [UInt32]
-    /// The skipped message numbers that may still arrive, by subscriber and stream.
+    /// The numbers of messages that were overtaken by a later message and may still arrive, by subscriber and stream.
     private var missing: [Int: Set<UInt32>] = [:]
     private var faults = Faults()
 
@@ -35,7 +36,8 @@ struct DeliveryLedger {
     private(set) var inFlight = 0
     /// The number of deliveries.
     private(set) var deliveries = 0
-    /// The time in nanoseconds from when a message was scheduled to be published until a subscriber received it.
+    /// The latency of each delivery in nanoseconds: from the message's scheduled publish time until the subscriber
+    /// received it.
     private(set) var latency = Histogram<UInt64>(numberOfSignificantValueDigits: .three)
 
     /// - Parameter window: the maximum number of messages in flight. Each stream's ring buffer has at least this many
@@ -49,8 +51,8 @@ struct DeliveryLedger {
         open = Array(repeating: (0, 0), count: plan.streams.count << ringBits)
     }
 
-    /// Returns the number of a stream's next message. Returns nil if the ring buffer has no room for it, because an
-    /// earlier message in the same slot is still in flight.
+    /// Returns the number for a stream's next message. Returns nil if that message's slot in the ring buffer still
+    /// belongs to an earlier message that is in flight.
     func next(_ stream: Int) -> UInt32? {
         let number = published[stream]
         return open[slot(stream, number)].remaining == 0 ? number : nil
@@ -87,7 +89,7 @@ struct DeliveryLedger {
         if open[slot].remaining == 0 { inFlight -= 1 }
     }
 
-    /// Classifies a message that is not the expected one. Returns whether it is delivered for the first time.
+    /// Handles a message that arrived out of sequence: early, late or as a duplicate. Returns false for a duplicate.
     private mutating func isFirstDelivery(_ number: UInt32, _ row: Int) -> Bool {
         if number > expected[row] {
             missing[row, default: []].formUnion(expected[row]..<number)
@@ -118,7 +120,7 @@ struct DeliveryLedger {
     /// The total number of published messages.
     var publishedCount: Int { published.reduce(0) { $0 + Int($1) } }
 
-    /// Resets the delivery count and the latency. Keeps the message numbers and the errors.
+    /// Resets the delivery count and the latency. Does not reset the message numbering or the error counts.
     mutating func resetMeasurements() {
         deliveries = 0
         latency.reset()

@@ -12,11 +12,13 @@ extension LoadClient {
         let latency: Histogram<UInt64>
     }
 
-    /// Opens connections, at most `atOnce` at the same time, until all are ready.
+    /// Opens the connections in `range` and waits until all are ready. At most `settings.atOnce` connections are being
+    /// opened at a time.
     ///
     /// If the node refuses a connection with 503 or closes it, the client retries after `Retry-After`. Without that
     /// header, it retries after 0.1 to 0.3 s.
-    /// - Throws: if the broker refuses for another reason, or no connection has become ready within the timeout.
+    /// - Throws: if the broker refuses a connection for another reason, or if `settings.timeout` passes without any
+    ///   further connection becoming ready.
     mutating func open(_ range: Range<Int>) throws(CommandFailure) -> Opened {
         let began = LoadClock.now
         var latency = Histogram<UInt64>(numberOfSignificantValueDigits: .three)
@@ -97,7 +99,7 @@ extension LoadClient {
         try flush(index)
     }
 
-    /// Reads the handshake response. Returns where it ends, or nil if more bytes are needed.
+    /// Reads the handshake response. Returns its length in bytes, or nil if it is incomplete or has status 503.
     mutating func finishHandshake(_ bytes: UnsafeRawBufferPointer, on index: Int) throws(CommandFailure) -> Int? {
         let agreement: ClientHandshake.Agreement?
         do throws(ClientHandshake.Failure) {

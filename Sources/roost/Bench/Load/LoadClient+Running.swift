@@ -2,7 +2,8 @@ import WebSocket
 
 /// The pacing of publishes.
 enum Pacing: Equatable, Sendable {
-    /// At most this many messages are in flight. A new one is published when one of them has reached all subscribers.
+    /// Limits the number of messages in flight. A message is in flight until it has reached all subscribers; then the
+    /// next one is published.
     case window(Int)
     /// A fixed rate per second. Latency is measured from the time at which a message was scheduled to be published.
     case rate(Double)
@@ -18,7 +19,7 @@ enum LoadEnd: Equatable, Sendable {
 extension LoadClient {
     /// Publishes until `end`, then waits for all deliveries. Returns how long publishing took, in seconds.
     ///
-    /// If nothing arrives within the timeout, the missing messages count as lost.
+    /// Gives up if no message arrives for the duration of `settings.timeout`. The missing messages then count as lost.
     mutating func run(_ pacing: Pacing, until end: LoadEnd) throws(CommandFailure) -> Double {
         let began = LoadClock.now
         var run = RunProgress(pacing, end, began)
@@ -99,8 +100,8 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// How long to wait for socket events, in milliseconds. A wait can last a millisecond longer than requested. To
-    /// publish on time at a fixed rate, the timeout is therefore 0 in the last 2 ms before a message is due.
+    /// How long to wait for socket events, in milliseconds. With a fixed rate, returns 0 during the last 2 ms before a
+    /// message is due. A wait can last 1 ms longer than requested, so waiting then could delay the message.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

@@ -3,8 +3,8 @@ import WebSocket
 
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
-/// Processing a delivery allocates no memory. The client searches for the tilde that starts the message's ``Stamp``,
-/// and updates one table entry. The client expects every message to be complete in one frame.
+/// Processing a delivery allocates no memory. The client finds the message's ``Stamp`` by searching for `~`, and
+/// records the delivery in the ledger. Messages must not be split across frames.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -15,12 +15,12 @@ struct LoadClient: ~Copyable {
     var poller: Poller
     /// All connections: publishers first, then subscribers.
     var connections: [LoadConnection]
-    /// The connections to retry, each with the time of its retry. A connection is retried if it failed, or if its
-    /// requests must be repeated.
+    /// The connections to retry, and when to retry each. A connection is listed if it failed to open, or if it must
+    /// repeat its setup requests because the node did not know the topic yet.
     var postponed: [(due: UInt64, index: Int)] = []
     /// The number of connections that are being opened.
     var openingCount = 0
-    /// The connections that have become ready since the last check.
+    /// The connections that have become ready and that `open(_:)` has not counted yet.
     var becameReady: [Int] = []
 
     private let socketAddresses: [String: SocketAddress]
@@ -35,7 +35,7 @@ struct LoadClient: ~Copyable {
     /// The maximum size of a frame: 16 MiB.
     private static let frameLimit = 16 << 20
 
-    /// The publish payload for a stream. Only the message number changes between publishes.
+    /// The payload that is reused for every publish of a stream. Only the message number in it changes.
     private struct Outgoing {
         let publisher: Int
         var payload: [UInt8]
@@ -99,8 +99,8 @@ struct LoadClient: ~Copyable {
 
     // MARK: Sending
 
-    /// Adds the next message of the next stream to its publisher's send buffer. Returns false if too many messages are
-    /// in flight.
+    /// Picks the next stream in round-robin order, and adds one message of that stream to the publisher's send buffer.
+    /// Returns false if too many messages are in flight.
     mutating func publish(since: UInt64) -> Bool {
         let stream = nextStream
         guard let number = ledger.next(stream) else { return false }
@@ -174,8 +174,8 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// Processes the handshake response if it is still expected, and then all complete frames. Returns the number of
-    /// processed bytes.
+    /// Processes the handshake response if the connection is waiting for it. Then processes all complete frames.
+    /// Returns the number of bytes consumed.
     private mutating func process(
         _ bytes: UnsafeRawBufferPointer, on index: Int, at now: UInt64
     ) throws(CommandFailure) -> Int {
@@ -238,13 +238,13 @@ struct LoadTally: Equatable, Sendable {
     var reads = 0
     /// The number of received bytes.
     var bytes = 0
-    /// Connections that the broker closed after they were ready.
+    /// Connections that had become ready and were later closed by the broker.
     var ended = 0
-    /// The reason for the last closed or refused connection.
+    /// Why the most recent connection failure (a close or a refusal) happened.
     var lastEnd = ""
-    /// Attempts to connect that the broker refused because of overload, or did not answer.
+    /// Connection attempts that failed because the broker was overloaded or did not answer.
     var turnedAway = 0
-    /// Gaps that the broker reported.
+    /// How many times the broker reported a gap in the messages.
     var gaps = 0
     /// Messages that were due but not published, because too many were in flight.
     var heldBack = 0

@@ -11,7 +11,7 @@ struct LoadConnection {
         case connecting
         /// The WebSocket handshake is in progress.
         case handshaking
-        /// The connection is waiting for this many replies.
+        /// The connection has sent its requests, such as a subscribe, and is waiting for this many replies.
         case subscribing(Int)
         case ready
     }
@@ -32,9 +32,9 @@ struct LoadConnection {
     var outgoing: [UInt8] = []
     /// Whether the poller waits for the socket to become writable.
     var awaitsWritable = false
-    /// Whether all requests must be repeated because the node did not know the topic yet.
+    /// Whether the setup requests must all be sent again, because the node did not know the topic yet.
     var mustRepeatRequests = false
-    /// When the first attempt started.
+    /// When the first attempt to connect started.
     var since: UInt64 = 0
 
     /// Starts to connect. Returns 0, or the error number.
@@ -52,10 +52,11 @@ struct LoadConnection {
 
     /// Turns off delayed TCP acknowledgements. Call it when the connection has nothing more to send.
     ///
-    /// Once a socket has replied to received data, Linux expects it to reply again. It therefore holds back
-    /// acknowledgements, to send them together with the next reply (tcp(7), `TCP_QUICKACK`). On loopback, the kernel
-    /// then processes these acknowledgements during the server's `send`, which becomes about a third slower. This would
-    /// affect only the brokers whose subscribers must send requests, so the comparison would be unfair.
+    /// Once a socket has replied to received data, Linux expects it to reply again. Linux therefore delays
+    /// acknowledgements, so that it can send them together with the next reply (tcp(7), `TCP_QUICKACK`). On loopback,
+    /// the kernel then processes these acknowledgements during the server's `send` call, and that call becomes about a
+    /// third slower. The slowdown would affect only brokers that require subscribers to send requests, so a comparison
+    /// between brokers would be unfair.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))

@@ -8,7 +8,7 @@ struct LoadPlan: Equatable, Sendable {
     let publishers: Int
     /// All streams. The messages of a stream are numbered from 0, and every subscriber checks their order.
     let streams: [Stream]
-    /// The number of streams per topic. The streams of a topic are adjacent.
+    /// The number of streams per topic. The streams of a topic are adjacent in `streams`.
     let streamsPerTopic: Int
 
     /// One publisher's messages to one topic.

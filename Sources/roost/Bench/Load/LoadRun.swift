@@ -1,6 +1,6 @@
 import Glibc
 
-/// Runs one scenario from the first connection to the last, and collects its measurements.
+/// Runs one benchmark scenario from start to finish, and collects its measurements.
 struct LoadRun {
     let scenario: String
     let plan: LoadPlan
@@ -111,6 +111,6 @@ struct LoadRun {
 }
 
 extension Pacing {
-    /// The maximum number of messages in flight to track.
+    /// The maximum number of in-flight messages that the ``DeliveryLedger`` must be able to track.
     fileprivate var window: Int { if case .window(let window) = self { window } else { 1 << 16 } }
 }

@@ -2,9 +2,9 @@ import Glibc
 
 /// The settings of a load test.
 struct LoadSettings: Sendable {
-    /// The addresses for publishers, assigned round-robin.
+    /// The broker addresses that publishers connect to. They are assigned round-robin.
     var publisherAddresses: [ServerAddress]
-    /// The addresses for subscribers, assigned round-robin.
+    /// The broker addresses that subscribers connect to. They are assigned round-robin.
     var subscriberAddresses: [ServerAddress]
     /// The token for all connections; nil for none.
     var token: String?
@@ -18,7 +18,7 @@ struct LoadSettings: Sendable {
     var timeout: Duration
 }
 
-/// Times and durations in nanoseconds of the system's monotonic clock.
+/// Reads the system's monotonic clock. Times and durations are in nanoseconds.
 enum LoadClock {
     static var now: UInt64 {
         var time = timespec()

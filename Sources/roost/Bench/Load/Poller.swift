@@ -11,11 +11,12 @@ struct Poller: ~Copyable {
 
     /// A socket that is ready.
     struct Readiness {
-        /// The token with which the socket was added.
+        /// The value that was passed as `token` to `add`. It identifies the socket.
         let token: Int
-        /// Whether a read would return without blocking: with data, end of file, or an error.
+        /// Whether a read would return immediately, because data has arrived, the peer has closed, or an error is
+        /// pending.
         let isReadable: Bool
-        /// Whether a write would succeed or fail without blocking.
+        /// Whether a write would return immediately, because the socket has room or an error is pending.
         let isWritable: Bool
     }
 

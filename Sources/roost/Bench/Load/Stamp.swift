@@ -1,14 +1,15 @@
 import Glibc
 
-/// The marker in a message that identifies its stream and its number.
+/// The marker in each benchmark message that holds the message's stream index and sequence number.
 ///
-/// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. It has four hexadecimal digits for the
-/// stream and eight for the number. The tilde makes it easy to find in any protocol's frame.
+/// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. `SSSS` is the stream index and
+/// `NNNNNNNN` is the sequence number, both in hexadecimal. The tilde makes the stamp easy to find in a frame of any
+/// protocol.
 enum Stamp {
     /// The minimum size of a message: the two quotes, the tilde, twelve digits, one `x`, and the exclamation mark. The
     /// exclamation mark proves that the message is complete.
     static let smallest = 17
-    /// The maximum number of streams: four hexadecimal digits.
+    /// The maximum number of streams. A stream's index must fit in four hexadecimal digits.
     static let streamLimit = 1 << 16
 
     private static let tilde = UInt8(ascii: "~")

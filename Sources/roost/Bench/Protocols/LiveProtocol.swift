@@ -21,7 +21,8 @@ struct LiveProtocol: LoadProtocol {
                 writer.key("durability")
                 writer.string(durability)
             }
-        // This publisher's node may not know the topic yet. The request succeeds once the topic has reached that node.
+        // The first publisher has created the topics, but they may not have reached this publisher's node yet. This
+        // request serves as a check: it succeeds only after the node has learned of the topic.
         case .publisher: requests("get-topic-permission", topics)
         }
     }

@@ -29,7 +29,7 @@ enum LiveRequest {
         case other
     }
 
-    /// Parses a text frame. Throws if it is a refusal.
+    /// Parses a text frame. Throws if the frame is an error response.
     static func read(_ text: [UInt8]) throws(CommandFailure) -> Answer {
         let view: JSONView
         do throws(JSONError) {

@@ -5,7 +5,7 @@ enum LoadRole: Sendable {
     case subscriber
 }
 
-/// The first frames of a client, and the number of replies to wait for.
+/// The frames that a client sends right after it connects, and the number of replies to wait for.
 struct LoadOpening: Sendable {
     /// The payloads, one per frame.
     var frames: [[UInt8]] = []
@@ -13,7 +13,7 @@ struct LoadOpening: Sendable {
     var answers = 0
 }
 
-/// What a frame from the broker means, apart from deliveries.
+/// Anything that the broker sends other than a message delivery.
 enum LoadNotice: Equatable, Sendable {
     /// A reply to a request.
     case answer
@@ -21,9 +21,9 @@ enum LoadNotice: Equatable, Sendable {
     case reply([UInt8])
     /// The node does not know the topic yet; the client must try again.
     case again
-    /// The request was refused, with the reason.
+    /// The broker refused the request. The value is the reason.
     case refused(String)
-    /// Messages were lost. The ledger counts them.
+    /// The broker reported that messages were lost. ``DeliveryLedger`` counts the lost messages.
     case gap
     /// Can be ignored.
     case nothing
@@ -42,13 +42,13 @@ protocol LoadProtocol: Sendable {
 
     /// The path to connect to.
     func target(_ role: LoadRole, topic: String) -> String
-    /// The first frames on a connection. `topics` are the connection's topics. The first connection has `isFirst` set
-    /// and must create the topics.
+    /// Returns the frames to send right after connecting. `topics` are the connection's topics. `isFirst` is true for
+    /// the first publisher and the first subscriber. The first publisher must create the topics.
     func opening(_ role: LoadRole, topics: [String], isFirst: Bool) -> LoadOpening
-    /// The payload that publishes a message.
+    /// Returns the frame payload that publishes `message` to `topic`.
     func publish(_ message: [UInt8], to topic: String) -> [UInt8]
     /// The requests that delete the topics.
     func closing(topics: [String]) -> LoadOpening
-    /// Parses a frame that contains no message.
+    /// Parses a frame that carries no benchmark message, such as a reply or a ping.
     func read(_ payload: [UInt8]) -> [LoadNotice]
 }

@@ -56,7 +56,8 @@ struct MQTTProtocol: LoadProtocol {
         [UInt8(truncatingIfNeeded: value.utf8.count >> 8), UInt8(truncatingIfNeeded: value.utf8.count)] + value.utf8
     }
 
-    /// Decodes the remaining length of a packet, and the start of its body; nil if more bytes are needed (§2.2.3).
+    /// Decodes a packet's Remaining Length field (§2.2.3). Returns the length and the index at which the body starts,
+    /// or nil if more bytes are needed.
     private func remainingLength(_ packet: ArraySlice<UInt8>) -> (length: Int, start: Int)? {
         var length = 0
         for byteIndex in 0..<4 {

@@ -27,7 +27,7 @@ struct PlainProtocol: LoadProtocol {
 }
 
 extension String {
-    /// The text with a range replaced.
+    /// Returns a copy of this string in which `range` is replaced by `text`.
     fileprivate func replacingCharacters(in range: Range<Index>, with text: String) -> String {
         self[..<range.lowerBound] + text + self[range.upperBound...]
     }

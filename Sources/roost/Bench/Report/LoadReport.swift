@@ -8,33 +8,34 @@ struct LoadReport {
     let plan: LoadPlan
     /// The size of a message in bytes.
     let messageSize: Int
-    /// The pacing as text.
+    /// The pacing as text, such as "1 in flight".
     var pace = ""
 
-    /// The number of published messages during the measurement.
+    /// The number of messages that were published during the measurement.
     var published = 0
     /// The number of deliveries during the measurement.
     var deliveries = 0
     /// How long publishing took, in seconds.
     var seconds = 0.0
-    /// Bytes and reads during the measurement.
+    /// The event counters. `bytes` and `reads` cover only the measurement, without the warm-up.
     var tally = LoadTally()
     /// The time from when a message was scheduled to be published until it was delivered.
     var latency: Histogram<UInt64>?
-    /// The groups of connections, and how long opening them took.
+    /// How long it took to open each group of connections, such as "publishers" or "subscribers".
     var openings: [(name: String, opened: LoadClient.Opened)] = []
     /// The delivery errors of the whole benchmark.
     var faults = DeliveryLedger.Faults()
 
-    /// The measured server processes. If there are none, `idle`, `connected`, `before` and `after` are nil.
+    /// The ids of the measured server processes. If the list is empty, `idle`, `connected`, `before` and `after` are
+    /// nil.
     var watched: [Int32] = []
-    /// The usage before subscribers connected.
+    /// The servers' CPU time and memory before the subscribers connected.
     var idle: ServerUsage?
-    /// The usage once all subscribers were connected, before the first message.
+    /// The servers' CPU time and memory after all subscribers had connected, but before the first message.
     var connected: ServerUsage?
-    /// The usage before the measurement.
+    /// The servers' CPU time and memory at the start of the measurement.
     var before: ServerUsage?
-    /// The usage after the measurement.
+    /// The servers' CPU time and memory at the end of the measurement.
     var after: ServerUsage?
     /// The CPU time of this client during the measurement, in nanoseconds.
     var ownTime: UInt64 = 0
@@ -45,7 +46,7 @@ struct LoadReport {
         return Double(after.processorTime - min(before.processorTime, after.processorTime)) / 1e3 / Double(deliveries)
     }
 
-    /// The growth of the servers' resident memory while subscribers connected, in bytes per subscriber.
+    /// How much the servers' resident memory grew when the subscribers connected, in bytes per subscriber.
     var bytesPerConnection: Double? {
         guard let idle, let connected, plan.subscribers > 0 else { return nil }
         return (Double(connected.residentBytes) - Double(idle.residentBytes)) / Double(plan.subscribers)
