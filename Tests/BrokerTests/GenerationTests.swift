@@ -108,9 +108,9 @@ struct TopicEndTests {
         bench.create("t")
         let client = bench.open(0)
         bench.send(.query(Query(sql: "SELECT * FROM t")), from: client)
+        _ = bench.lines(client)
         _ = bench.ledger.destroyTopic(topic("t"))
         bench.create("t")
-        _ = bench.lines(client)
         let chunk = QueryChunk(number: 0, columns: [], rows: [], figures: QueryFigures(), end: nil)
         let id = bench.queries[0].id
         bench.run { $0.queried(id, chunk, at: bench.now, into: &$1) }

@@ -159,6 +159,51 @@ struct QueryingTests {
         #expect(bench.queryCalls == ["cancel 0"])
     }
 
+    enum Loss: CaseIterable { case permission, deletion, token }
+
+    @Test("ends a query as soon as its topic may no longer be read, and hides its error", arguments: Loss.allCases)
+    func silentQuery(loss: Loss) {
+        bench.create("orders")
+        let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
+        bench.send(query("SELECT a FROM orders"), from: guest)
+        switch loss {
+        case .permission: _ = bench.ledger.changeTopic(topic("orders"), retention: nil, permission: .ownerOnly)
+        case .deletion: bench.send(.destroyTopic(topic("orders")), from: bench.open(0))
+        case .token: bench.send(.assume(Principal(user: "bob", roles: ["nobody"])), from: guest)
+        }
+        bench.deliver()
+        #expect(bench.queryCalls == ["cancel 0"])
+        refuse(0, .queryWrong("JSON path error near 'a secret'"))
+        #expect(bench.lines(guest).last == "refused TABLE_NOT_FOUND: there is no topic \"orders\" that you may read")
+    }
+
+    @Test("hides a result that is newer than a change of permissions in the loop's mailbox", arguments: [true, false])
+    func earlyResult(isError: Bool) {
+        bench.create("orders")
+        let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
+        bench.send(query("SELECT a FROM orders"), from: guest)
+        _ = bench.ledger.changeTopic(topic("orders"), retention: nil, permission: .ownerOnly)
+        if isError { refuse(0, .queryWrong("JSON path error near 'a secret'")) } else { deliver(0, chunk(0)) }
+        #expect(
+            bench.lines(guest).dropFirst() == [
+                "refused TABLE_NOT_FOUND: there is no topic \"orders\" that you may read"
+            ])
+    }
+
+    @Test("starts a queued query after a running one has lost its topic")
+    func afterRevocation() {
+        var settings = ShardSettings()
+        settings.queriesPerConnection = 1
+        let bench = Bench(settings: settings)
+        for name in ["orders", "news"] { bench.create(name) }
+        let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
+        for name in ["orders", "news"] { bench.send(query("SELECT a FROM \(name)"), from: guest) }
+        _ = bench.ledger.changeTopic(topic("orders"), retention: nil, permission: .ownerOnly)
+        bench.deliver()
+        bench.turn()
+        #expect(bench.queries.map { $0.task.topics[0].name.text } == ["orders", "news"])
+    }
+
     @Test("counts empty values towards the size of a chunk")
     func emptyValues() {
         let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]

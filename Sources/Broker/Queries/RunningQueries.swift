@@ -6,6 +6,8 @@ package struct RunningQueries {
     private var running: [QueryID: RunningQuery] = [:]
     /// Per-connection state. Only connections with queries have an entry, because most have none.
     private var clients: [ConnectionID: Client] = [:]
+    /// The running queries that read each topic.
+    private var readers: [TopicName: Set<QueryID>] = [:]
 
     /// A waiting query.
     package typealias Waiting = (reference: RequestReference, query: Query)
@@ -47,6 +49,7 @@ package struct RunningQueries {
     package mutating func register(_ query: RunningQuery, as id: QueryID) {
         running[id] = query
         clients[query.connection, default: Client()].running.append(id)
+        for topic in query.topics { readers[topic.name, default: []].insert(id) }
     }
 
     /// Records that a chunk was sent. The next chunk is produced immediately, or when the connection has room for it.
@@ -58,6 +61,10 @@ package struct RunningQueries {
 
     package mutating func remove(_ id: QueryID) -> RunningQuery? {
         guard let query = running.removeValue(forKey: id) else { return nil }
+        for topic in query.topics {
+            readers[topic.name]?.remove(id)
+            if readers[topic.name]?.isEmpty == true { readers[topic.name] = nil }
+        }
         clients[query.connection]?.running.removeAll { $0 == id }
         forgetIdle(query.connection)
         return query
@@ -76,6 +83,14 @@ package struct RunningQueries {
         clients[connection]?.running.filter { running[$0]?.reference.id == name } ?? []
     }
 
+    /// The running queries of a connection, oldest first.
+    package func running(of connection: ConnectionID) -> [QueryID] { clients[connection]?.running ?? [] }
+
+    /// The running queries that read a topic, oldest first.
+    package func running(on topic: TopicName) -> [QueryID] {
+        readers[topic]?.sorted { $0.rawValue < $1.rawValue } ?? []
+    }
+
     /// Resumes a connection's paused queries when the connection has room for more output.
     package mutating func drained(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !running.isEmpty else { return }
@@ -89,7 +104,7 @@ package struct RunningQueries {
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !clients.isEmpty, let client = clients.removeValue(forKey: connection) else { return }
         for id in client.running {
-            running[id] = nil
+            _ = remove(id)
             turn.emit(.cancelQuery(id))
         }
     }

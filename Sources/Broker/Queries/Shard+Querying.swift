@@ -19,6 +19,11 @@ extension Shard {
         }
     }
 
+    /// Starts the queued queries of a connection after ``checkQueries(_:_:)`` has ended a running one.
+    func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
+        if let sessionIndex = sessions.index(of: connection) { runQueries(sessionIndex, &turn) }
+    }
+
     private func runQuery(
         _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -73,17 +78,39 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
-        if let refusal = refusal(ofContinuing: running, sessionIndex) {
-            turn.emit(.cancelQuery(id))
-            sendLastReply(id, sessionIndex, &turn) { .refused(refusal) }
-            return
-        }
+        guard let (running, sessionIndex) = permittedQuery(id, &turn) else { return }
         if chunk.end != nil {
             return sendLastReply(id, sessionIndex, &turn) { .rows(chunk) }
         }
         turn.answer(.rows(chunk), running.connection, running.reference)
         queries.answered(id, chunk: chunk.number, isCongested: sessions[sessionIndex].isCongested, &turn)
+    }
+
+    /// Returns a running query and its session, if the session may still get the query's results.
+    private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
+        // Queries read the log directly, so a result can be newer than the permissions that this loop knows.
+        deliver(ledger.drainMailbox(), &turn)
+        checkQueries([id], &turn)
+        guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return nil }
+        return (running, sessionIndex)
+    }
+
+    /// Ends each of these queries if its session has lost the right to run it.
+    ///
+    /// It is not enough to withhold the rows. The text of an error, and the time at which it occurs, also reveal what a
+    /// query has read.
+    func checkQueries(_ ids: [QueryID], _ turn: inout Turn) {
+        for id in ids {
+            guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection),
+                let refusal = refusal(ofContinuing: running, sessionIndex)
+            else { continue }
+            _ = queries.remove(id)
+            turn.emit(.cancelQuery(id))
+            sessions.completeDeferredReply(of: running.connection)
+            turn.refuse(refusal, running.connection, running.reference)
+            // The next query starts later. Starting it can deliver records, and a record may be in delivery right now.
+            turn.schedule(.queuedQueries(running.connection), at: turn.now.monotonic)
+        }
     }
 
     /// Checks that the session may still receive the query's results. Returns nil if it may, and the refusal otherwise.
@@ -113,7 +140,7 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
+        guard let (_, sessionIndex) = permittedQuery(id, &turn) else { return }
         sendLastReply(id, sessionIndex, &turn) { .refused(refusal) }
     }
 

@@ -72,6 +72,7 @@ extension Shard {
         turn.cancel(.token(connection))
         turn.cancel(.firstMessage(connection))
         turn.cancel(.listing(connection))
+        turn.cancel(.queuedQueries(connection))
         for id in session.tasks.values.joined().sorted() { subscriptions.cancelTask(id, &sessions, &turn) }
         topicWork.forget(connection)
         requests.closed(sessionIndex, &sessions, &turn)
@@ -140,10 +141,11 @@ extension Shard {
             .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }
 
-    /// Checks again that the session may access the metrics, traces and topics that it subscribes to. This includes
-    /// every topic that matches one of its wildcards.
+    /// Rechecks a session's permissions for its metrics, traces, queries and subscriptions, including all topics that
+    /// match its wildcards.
     func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         monitoring.checkAccess(of: sessions[sessionIndex], access, &turn)
+        checkQueries(queries.running(of: sessions[sessionIndex].connection), &turn)
         checkConsumer(sessionIndex, &turn)
         enqueueAccessCheck(sessionIndex, &turn)
     }

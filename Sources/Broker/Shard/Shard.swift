@@ -88,6 +88,8 @@ package final class Shard {
         case typing(ConnectionID, TopicName)
         /// A session resumes listing topics.
         case listing(ConnectionID)
+        /// A session's queued queries may be able to start.
+        case queuedQueries(ConnectionID)
         case presenceCount(TopicName)
         case subscriberCount(TopicName)
         /// The next batch of a ``PacedQueue`` is due.
@@ -283,6 +285,7 @@ package final class Shard {
             case .firstMessage(let connection): firstMessageIsDue(connection, &turn)
             case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
             case .listing(let connection): listingIsDue(connection, &turn)
+            case .queuedQueries(let connection): queuedQueriesAreDue(connection, &turn)
             case .presenceCount(let name): presence.countIsDue(name, &turn)
             case .subscriberCount(let name): presence.subscriberCountIsDue(name, &turn)
             case .paced(let work): resume(work, &turn)

@@ -54,9 +54,10 @@ extension Shard {
         joinFollowersOfWildcards(topic, isNew: false, &turn)
     }
 
-    /// Makes sessions stop following a topic that they may no longer read.
+    /// Makes sessions stop following and querying a topic that they may no longer read.
     private func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followerSessions { checkFeedAccess(sessionIndex, topic, &turn) }
+        if let name = topics[ifKnown: topic]?.name { checkQueries(queries.running(on: name), &turn) }
     }
 
     /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to it by name are notified.
@@ -77,6 +78,7 @@ extension Shard {
             }
         }
         topics.remove(topic)
+        checkQueries(queries.running(on: name), &turn)
         if let letters = name.deadLetters.flatMap({ topics.index(of: $0) }) { checkReaders(of: letters, &turn) }
     }
 
