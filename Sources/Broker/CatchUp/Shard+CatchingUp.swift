@@ -61,21 +61,22 @@ extension Shard {
             directory?.page(result, topics, &turn)
             deliverDirectoryWrites(&turn)
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
-        case .history(let connection, let reference, let name, let rowsOnly):
+        case .history(let connection, let reference, let name, let generation, let rowsOnly):
             guard let sessionIndex = sessions.index(of: connection) else { return }
             sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
-            switch result {
+            switch permitted(result, of: name, generation: generation, sessionIndex, &turn) {
             case .success(let page):
                 let page = readable(page, rowsOnly: rowsOnly, sessionIndex)
                 turn.answer(.history(name, page), connection, reference)
             case .failure(let refusal): turn.refuse(refusal, connection, reference)
             }
             startReads(sessionIndex, &turn)
-        case .row(let connection, let reference, let name, let key):
+        case .row(let connection, let reference, let name, let generation, let key):
             guard let sessionIndex = sessions.index(of: connection) else { return }
             sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
+            let result = permitted(result, of: name, generation: generation, sessionIndex, &turn)
             answer(result, ofRow: key, name, sessionIndex, reference, &turn)
             startReads(sessionIndex, &turn)
         case .retained(let connection, let lookup): retainedRead(result, lookup, connection, &turn)
@@ -83,6 +84,7 @@ extension Shard {
             guard let sessionIndex = sessions.index(of: connection) else { return }
             sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
+            let result = permitted(result, of: name, generation: generation, sessionIndex, &turn)
             switch result.map({ readable($0, rowsOnly: false, sessionIndex) }) {
             case .success(let page): answerNumbered(page, name, generation, connection, reference, &turn)
             case .failure(let refusal): turn.refuse(refusal, connection, reference)
@@ -168,10 +170,7 @@ extension Shard {
         _ read: TopicRead, for purpose: ReadPurpose, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        let topic = topics.index(of: read.topic).flatMap {
-            topics[$0].definition.generation == read.generation ? $0 : nil
-        }
-        if let refusal = topic.map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(read.topic) {
+        if let refusal = readRefusal(sessionIndex, read.topic, generation: read.generation) {
             let connection = sessions[sessionIndex].connection
             sessions.completeDeferredReply(of: connection)
             return turn.refuse(refusal, connection, reference)

@@ -71,9 +71,7 @@ extension Shard {
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
-        if !isWaiting(sessionIndex, for: name),
-            let refusal = topics.index(of: name).map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(name)
-        {
+        if !isWaiting(sessionIndex, for: name), let refusal = readRefusal(sessionIndex, name, generation: nil) {
             sessions[sessionIndex].completeDeferredReply()
             return turn.refuse(refusal, connection, reference)
         }
@@ -95,7 +93,9 @@ extension Shard {
         else { return }
         sessions[sessionIndex].completeDeferredReply()
         sessions[sessionIndex].reads.readEnded()
-        switch result {
+        let checked = permitted(result, of: name, generation: nil, sessionIndex, &turn)
+        // A session that waits for a topic may list its members before the topic exists.
+        switch isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list): turn.answer(.presence(name, list), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         }

@@ -130,8 +130,7 @@ extension Shard {
 
     /// Whether the topic still exists with the same generation, and the session may read it.
     func isReadable(_ definition: TopicDefinition, _ sessionIndex: SessionIndex) -> Bool {
-        guard let topic = topics.index(of: definition.name) else { return false }
-        return topics[topic].definition.generation == definition.generation && readRefusal(sessionIndex, topic) == nil
+        readRefusal(sessionIndex, definition.name, generation: definition.generation) == nil
     }
 
     /// Called when a query could not start, or failed.

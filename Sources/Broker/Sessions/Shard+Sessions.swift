@@ -156,6 +156,29 @@ extension Shard {
         return access.refusal(of: .read, on: state.name, topics.readDefinition(of: state), for: session.principal)
     }
 
+    /// Returns the reason why the session may not read a topic that it named earlier; nil if it still may.
+    ///
+    /// - Parameter generation: the generation that the topic had then; nil accepts any generation.
+    func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
+        guard let topic = topics.index(of: name), generation == nil || topics[topic].definition.generation == generation
+        else { return .topicUnknown(name) }
+        return readRefusal(sessionIndex, topic)
+    }
+
+    /// Returns the result of a read if the session may still read the topic, and a refusal otherwise.
+    ///
+    /// Another thread carries out the read, some time after the request was authorized. So the result can contain data
+    /// that was written after the session lost its permission.
+    func permitted<Value>(
+        _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> Result<Value, Refusal> {
+        // The change of permissions may still be in the mailbox.
+        deliver(ledger.drainMailbox(), &turn)
+        guard let refusal = readRefusal(sessionIndex, name, generation: generation) else { return result }
+        return .failure(refusal)
+    }
+
     /// Returns the reason why the session may not consume from a topic; nil if it may. Consuming means joining a queue
     /// group or answering requests.
     func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {

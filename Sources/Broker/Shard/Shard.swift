@@ -51,14 +51,14 @@ package final class Shard {
     enum ReadPurpose {
         case resolve(SubscribeTask.ID, ConnectionID, TopicName)
         case follow(ConnectionID, TopicIndex)
-        case history(ConnectionID, RequestReference, TopicName, rowsOnly: Bool)
-        case row(ConnectionID, RequestReference, TopicName, key: String)
+        case history(ConnectionID, RequestReference, TopicName, generation: UInt32, rowsOnly: Bool)
+        case row(ConnectionID, RequestReference, TopicName, generation: UInt32, key: String)
         case removal(TopicName)
         indirect case retained(ConnectionID, RetainedLookup)
         case numbered(ConnectionID, RequestReference, TopicName, generation: UInt32)
         /// Converts a bookmark to a cursor for the event loop that asked for it.
         case bookmark(RequestID)
-        case describe(ConnectionID, RequestReference)
+        case describe(ConnectionID, RequestReference, TopicName, generation: UInt32)
         case presence(ConnectionID, RequestReference, TopicName)
         case cluster(ConnectionID, RequestReference)
         case figures(ConnectionID, RequestReference)

@@ -98,7 +98,8 @@ extension Shard {
             topic: name, generation: definition.generation, mode: .row(key, through: topics.deliveredThrough),
             messageLimit: 1,
             byteLimit: settings.historyBytes)
-        answer(reference, by: read, for: .row(connection, reference, name, key: key), sessionIndex, &turn)
+        let purpose = ReadPurpose.row(connection, reference, name, generation: read.generation, key: key)
+        answer(reference, by: read, for: purpose, sessionIndex, &turn)
     }
 
     /// Replies with a row if it exists and the session may read it.

@@ -153,9 +153,10 @@ extension Shard {
         guard let topic = authorize(.read, name, reference, sessionIndex, &turn) else {
             return
         }
-        let id = turn.newRead(for: .describe(sessions[sessionIndex].connection, reference))
+        let (connection, definition) = (sessions[sessionIndex].connection, topics[topic].definition)
+        let id = turn.newRead(for: .describe(connection, reference, name, generation: definition.generation))
         sessions[sessionIndex].deferReply()
-        turn.emit(.describe(id, topics[topic].definition))
+        turn.emit(.describe(id, definition))
     }
 
     /// Handles the result of a `.describe` effect: the statistics of a topic.
@@ -164,11 +165,11 @@ extension Shard {
     ) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard case .describe(let connection, let reference) = turn.removePendingRead(of: id),
+        guard case .describe(let connection, let reference, let name, let generation) = turn.removePendingRead(of: id),
             let sessionIndex = sessions.index(of: connection)
         else { return }
         sessions.completeDeferredReply(of: connection)
-        switch result {
+        switch permitted(result, of: name, generation: generation, sessionIndex, &turn) {
         case .success(let description): turn.answer(.topic(readable(description, sessionIndex)), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         }
@@ -207,7 +208,8 @@ extension Shard {
             topic: history.topic, generation: topics[topic].definition.generation,
             mode: .history(since: history.since, until: history.until, before: history.before),
             messageLimit: history.limit, byteLimit: settings.historyBytes)
-        let purpose = ReadPurpose.history(connection, reference, history.topic, rowsOnly: history.rowsOnly)
+        let purpose = ReadPurpose.history(
+            connection, reference, history.topic, generation: read.generation, rowsOnly: history.rowsOnly)
         answer(reference, by: read, for: purpose, sessionIndex, &turn)
     }
 
