@@ -62,6 +62,21 @@ extension GroupTests {
         #expect(letters(bench, bob).map { $0.contains("other") } == [true])
     }
 
+    @Test("keep dead letters private while their topic is being deleted, although the topic was public at first")
+    func deadLettersStayPrivate() {
+        let bench = bench()
+        bench.create("work")
+        _ = join(bench, 0, acknowledges: true)
+        leaveDeadLetter(bench, "secret")
+        let (alice, bob) = (bench.open(1), bench.open(2, Self.bob))
+        #expect(letters(bench, bob).count == 1)
+        _ = bench.ledger.changeTopic(topic("work"), retention: nil, permission: .ownerOnly)
+        // The record that deletes the dead letters has not arrived yet.
+        _ = bench.ledger.destroyTopic(topic("work"))
+        bench.deliver()
+        #expect(letters(bench, bob).isEmpty && letters(bench, alice).count == 1)
+    }
+
     @Test("give a member of an earlier topic of that name nothing of the next one")
     func earlierMember() throws {
         let bench = bench()

@@ -153,12 +153,15 @@ package struct Topics {
     /// Returns the definition to use when checking who may read a topic.
     ///
     /// This is normally the topic's own definition. A dead-letter topic uses the current definition of its source topic
-    /// instead, unless the source was deleted or recreated.
+    /// instead. If the source was deleted, only the owner may read the dead letters. The dead-letter topic's own mask
+    /// cannot be used, because it does not follow changes to the source's mask.
     func readDefinition(of state: TopicState) -> TopicDefinition {
-        guard let name = state.name.deadLetterSource,
-            let source = self[name]?.definition,
-            state.definition.keepsDeadLetters(of: source)
-        else { return state.definition }
-        return source
+        let own = state.definition
+        guard let name = state.name.deadLetterSource else { return own }
+        if let source = self[name]?.definition, own.keepsDeadLetters(of: source) { return source }
+        return TopicDefinition(
+            name: own.name, generation: own.generation, kind: own.kind, durability: own.durability, owner: own.owner,
+            groups: own.groups, created: own.created, creator: own.creator,
+            settings: TopicSettings(retention: own.settings.retention, permission: .ownerOnly))
     }
 }
