@@ -3,7 +3,12 @@
 /// The text is read once, and the normalized form of a value is computed at most once.
 package struct JSONMembers: Sendable {
     private let values: [ArraySlice<UInt8>: JSONView]
-    private var canonicalForms: [ArraySlice<UInt8>: [UInt8]] = [:]
+    /// The results of ``canonicalForm(of:)`` so far.
+    private var canonicalForms: [ArraySlice<UInt8>: [UInt8]?] = [:]
+
+    /// The maximum nesting depth of the values that can be compared. Normalizing a value reads its text once for each
+    /// level.
+    package static let depthLimit = 8
 
     /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.
     package init(of view: JSONView) {
@@ -11,12 +16,16 @@ package struct JSONMembers: Sendable {
     }
 
     /// Returns the ``JSONView/canonicalForm`` of the value under a key. Keys are compared by code points.
+    ///
+    /// - Returns: nil if the key is missing, or if its value is nested deeper than ``depthLimit``.
     package mutating func canonicalForm(of key: [UInt8]) -> [UInt8]? {
         let key = key[...]
         if let known = canonicalForms[key] { return known }
         guard let value = values[key] else { return nil }
-        let canonicalForm = value.canonicalForm
-        canonicalForms[key] = canonicalForm
+        let isNested = value.kind == .array || value.kind == .object
+        let comparable = isNested ? (try? JSONView(parsing: Array(value.bytes), depthLimit: Self.depthLimit)) : value
+        let canonicalForm = comparable?.canonicalForm
+        canonicalForms.updateValue(canonicalForm, forKey: key)
         return canonicalForm
     }
 }
@@ -37,7 +46,9 @@ extension JSONView {
         switch kind {
         case .null: bytes.append(ASCII.n)
         case .bool: bytes.append(bool == true ? ASCII.t : ASCII.f)
-        case .number: Self.append(DecimalNumber(self.bytes).canonicalForm[...], as: 1, to: &bytes)
+        case .number:
+            bytes.append(1)
+            DecimalNumber(self.bytes).appendCanonicalForm(to: &bytes)
         case .string: Self.append(stringBytes ?? [], as: 2, to: &bytes)
         case .array:
             let elements = elements()

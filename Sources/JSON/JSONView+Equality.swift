@@ -69,8 +69,14 @@ struct DecimalNumber: Equatable {
         }
     }
 
-    /// The number in normalized form. Equal numbers produce the same bytes.
-    var canonicalForm: [UInt8] { unnormalizedText ?? Array("\(isNegative ? "-" : "")\(exponent)*".utf8) + digits }
+    /// Appends the number in normalized form: the exponent, the sign, the digits and a terminator. Equal numbers
+    /// produce the same bytes.
+    func appendCanonicalForm(to bytes: inout [UInt8]) {
+        withUnsafeBytes(of: exponent) { bytes += $0 }
+        bytes.append(unnormalizedText != nil ? ASCII.e : isNegative ? ASCII.minus : ASCII.plus)
+        bytes += unnormalizedText ?? digits
+        bytes.append(0)
+    }
 
     private static func exponent(_ written: ArraySlice<UInt8>) -> Int? {
         let isNegative = written.first == ASCII.minus

@@ -94,6 +94,21 @@ struct DeliveringTests {
         #expect(bench.lines(second) == ["subscribed t {}"])
     }
 
+    @Test("compares values with up to 8 levels, and refuses a deeper condition")
+    func deepCondition() {
+        func nested(_ depth: Int) -> String {
+            String(repeating: "[", count: depth) + "1" + String(repeating: "]", count: depth)
+        }
+        bench.create("t")
+        let client = bench.open(0)
+        bench.send(.follow("t", conditions: [.field("k", equals: Array(nested(9).utf8))]), from: client)
+        #expect(bench.lines(client).last?.hasSuffix("is nested too deeply; at most 8 levels work") == true)
+        bench.send(.follow("t", conditions: [.field("k", equals: Array(nested(8).utf8))]), from: client)
+        for depth in [8, 9] { bench.publish("t", #"{"k":\#(nested(depth))}"#) }
+        bench.deliver()
+        #expect(bench.lines(client) == ["subscribed t {}", #"event t A:1 {"k":\#(nested(8))}"#])
+    }
+
     @Test("refuses a condition that is no JSON")
     func badCondition() {
         bench.create("t")

@@ -56,7 +56,10 @@ struct Selector: Hashable {
             case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
                 do throws(JSONError) {
-                    fields.append(Field(key: Array(key.utf8), canonicalForm: try JSONView(parsing: text).canonicalForm))
+                    let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
+                    fields.append(Field(key: Array(key.utf8), canonicalForm: value.canonicalForm))
+                } catch .tooDeep(_, let depth) {
+                    throw .invalidMessage("the filter on \"\(key)\" is nested too deeply; at most \(depth) levels work")
                 } catch {
                     throw .invalidMessage("the filter on \"\(key)\" is not valid JSON: \(error.description)")
                 }
