@@ -265,6 +265,20 @@ struct LiveRefusalTests {
                 .contains("holds 1001 requests; it may hold at most 1000") == true)
     }
 
+    @Test("a frame that asks for too many copies of its messages", arguments: ["publish", "request"])
+    func manyCopies(method: String) {
+        func request(topics: Int) -> String {
+            let names = Array(repeating: "t", count: topics).joined(separator: ",")
+            let message = String(repeating: "x", count: 100_000)
+            return #"{"method":"\#(method)","attributes":{"topicName":"\#(names)","message":"\#(message)"}}"#
+        }
+        let batch = #"{"method":"batch","attributes":{"messages":[\#(request(topics: 42)),\#(request(topics: 2))]}}"#
+        #expect(bench.ask(request(topics: 42)).count == 42)
+        for frame in [request(topics: 43), batch] {
+            #expect(bench.refusal(frame)?.contains("4200084 bytes; one frame may cause at most 4194304") == true)
+        }
+    }
+
     @Test("a message with too many topics")
     func manyTopics() {
         let names = (0...100).map { "t\($0)" }.joined(separator: ",")

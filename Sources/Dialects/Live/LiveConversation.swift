@@ -63,9 +63,9 @@ package final class LiveConversation: TranslatingDialect {
         do throws(Refusal) {
             let message = try LiveMessage(text: text, method: &method, id: &id)
             if message.method == "batch" { return try openBatch(message) }
-            return try LiveCommands.commands(in: message).map {
-                Request(reference: message.reference(for: $0), command: $0)
-            }
+            let commands = try LiveCommands.commands(in: message)
+            try Self.checkCopies(Self.copiedBytes(in: commands))
+            return commands.map { Request(reference: message.reference(for: $0), command: $0) }
         } catch {
             return [Request(reference: RequestReference(id: id, method: method), command: .refuse(error))]
         }
@@ -113,6 +113,7 @@ package final class LiveConversation: TranslatingDialect {
                 parsed.append((method, id, [.refuse(error)]))
             }
         }
+        try Self.checkCopies(parsed.reduce(0) { $0 + Self.copiedBytes(in: $1.commands) })
         let flat = parsed.flatMap { each in each.commands.map { (each.method, each.id, $0.acknowledged) } }
         let numbers = try batches.register(
             RequestReference(id: message.id, method: "batch"), replies: flat.map { $0.2.replyCount })
@@ -120,9 +121,35 @@ package final class LiveConversation: TranslatingDialect {
             Request(reference: RequestReference(id: each.1, method: each.0, batch: number), command: each.2)
         }
     }
+
+    /// The maximum total size of the additional copies that one frame may cause by naming several topics. The broker
+    /// executes all commands of a frame before it serves other clients.
+    private static let copyLimit = 4 << 20
+
+    /// The size of the additional copies that one request causes. `commands` has one command for each of its topics.
+    private static func copiedBytes(in commands: [Command]) -> Int {
+        commands.count > 1 ? (commands.count - 1) * commands[0].contentSize : 0
+    }
+
+    private static func checkCopies(_ bytes: Int) throws(Refusal) {
+        guard bytes > copyLimit else { return }
+        throw .invalidMessage(
+            "the copies for additional topics have \(bytes) bytes; one frame may cause at most \(copyLimit): "
+                + "split the topics among several frames")
+    }
 }
 
 extension Command {
+    /// The size of the data that the command sends to its topic, in bytes.
+    fileprivate var contentSize: Int {
+        switch self {
+        case .publish(let publish): publish.payload.count + publish.headers.byteCount
+        case .request(let ask): ask.payload.count
+        case .setPresence(_, let state): state.count
+        default: 0
+        }
+    }
+
     /// This command, changed if necessary so that the broker always answers it: in a publish, `ack: none` becomes `ack:
     /// accepted`.
     fileprivate var acknowledged: Command {
