@@ -155,9 +155,9 @@ def guarded(tmp_path_factory):
         yield cluster[0]
 
 
-def lenses(node, request, form="/api/v1/environments/demo/proxy/api/ws/v2/sql/execute"):
+def lenses(node, request, form="/api/v1/environments/demo/proxy/api/ws/v2/sql/execute", **options):
     headers = {"Authorization": "Bearer " + node.token} if node.token else {}
-    return connect(f"ws://{node.front}{form}", additional_headers=headers), json.dumps(request)
+    return connect(f"ws://{node.front}{form}", additional_headers=headers, **options), json.dumps(request)
 
 
 def conversation(node, request, **options):

@@ -84,7 +84,8 @@ def test_the_number_of_concurrent_queries_of_a_user_is_limited(guarded):
     ],
 )
 def test_a_live_query_has_limits_for_rows_and_memory(guarded, sql, words):
-    heard = conversation(guarded, {"sql": sql, "live": True})
+    # Compressing these rows would take so long that a busy machine reaches the time limit of the query first.
+    heard = conversation(guarded, {"sql": sql, "live": True}, compression=None)
     assert [each["type"] for each in heard[-2:]] == ["ERROR", "END"] and words in heard[-2]["data"], heard[-2:]
     assert guarded.process.poll() is None
 
