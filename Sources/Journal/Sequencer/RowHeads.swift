@@ -5,7 +5,7 @@ import Model
 /// Deleted rows are remembered too. Otherwise an older version that arrives late would bring the row back.
 struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
-    /// The number of rows, including deleted ones.
+    /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
     /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
     private let limit: Int
@@ -16,7 +16,7 @@ struct RowHeads: Sendable {
     init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {
         self.limit = limit
         self.tables = tables
-        count = tables.values.reduce(0) { $0 + $1.count }
+        count = tables.values.reduce(0) { $0 + Self.weight(of: $1) }
     }
 
     /// The new version of a row that a publish creates.
@@ -39,7 +39,13 @@ struct RowHeads: Sendable {
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
-        if isRepeat { return .success(Change(version: RowVersion(revision: 0, readers: known?.readers), event: event)) }
+        if isRepeat {
+            let copy = RowVersion(revision: 0, readers: known?.readers)
+            guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else {
+                return .failure(.rowLimit(limit))
+            }
+            return .success(Change(version: copy, event: event))
+        }
         let version: RowVersion
         switch wish.version(after: known, isEnd: isEnd) {
         case .success(let next): version = next
@@ -47,17 +53,41 @@ struct RowHeads: Sendable {
         case .failure(.unknown): return .failure(.rowUnknown)
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
-        guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
+        guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(.rowLimit(limit)) }
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }
 
-    private func hasRoom(for draft: Draft) -> Bool {
+    private func hasRoom(for version: RowVersion, key: String, after known: RowHead?, _ draft: Draft) -> Bool {
         // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
         // Without this exception, one user could fill other tables up to the row limit, and then no consumer's session
         // could be stored.
-        count < limit || draft.topic == .consumers
-            || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
+        if draft.topic == .consumers { return true }
+        let weight = RowSize.weight(key: key, readers: version.readers, former: version.former)
+        let growth = weight - Self.weight(of: known, key: key)
+        let excess = count + growth - limit
+        if growth <= 0 || excess <= 0 { return true }
+        // It must always be possible to restrict a public row to a few readers.
+        if let known, known.readers == nil, growth == 1 { return true }
+        let used = reserveUse[draft.publisher, default: 0]
+        return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
+    }
+
+    private static func weight(of head: RowHead?, key: String) -> Int {
+        guard let head else { return 0 }
+        return RowSize.weight(key: key, readers: head.readers, former: head.former)
+    }
+
+    private static func weight(of rows: [String: RowHead]) -> Int {
+        rows.reduce(0) { $0 + weight(of: $1.value, key: $1.key) }
+    }
+
+    private mutating func changeCount(by growth: Int, for publisher: String) {
+        guard growth != 0 else { return }
+        count += growth
+        guard count > limit else { return reserveUse.removeAll() }
+        let used = reserveUse[publisher, default: 0] + min(growth, count - limit)
+        reserveUse[publisher] = used > 0 ? used : nil
     }
 
     /// Adds a version of a row. Returns whether it is now the newest version, and the users who could read the previous
@@ -68,16 +98,13 @@ struct RowHeads: Sendable {
         let known = tables[table]?[key]
         if let known, known.rank >= head.rank { return (false, .nobody) }
         tables[table, default: [:]][key] = head
-        guard let known else {
-            count += 1
-            if count > limit { reserveUse[publisher, default: 0] += 1 }
-            return (true, .nobody)
-        }
+        changeCount(by: Self.weight(of: head, key: key) - Self.weight(of: known, key: key), for: publisher)
+        guard let known else { return (true, .nobody) }
         return (true, known.isDeleted ? .nobody : FormerReaders.nobody.adding(known.readers))
     }
 
     mutating func forget(_ table: TopicGeneration) {
-        count -= tables.removeValue(forKey: table)?.count ?? 0
+        count -= Self.weight(of: tables.removeValue(forKey: table) ?? [:])
         if count <= limit { reserveUse = [:] }
     }
 }

@@ -45,7 +45,7 @@ package struct Sequencer: Sendable {
     /// The latest timestamp that this node has assigned or has received from a peer.
     package var time: HybridTime { clock.last }
 
-    /// The number of known table rows, including deleted ones.
+    /// The number of known table rows, including deleted ones. A large row counts as several: see ``RowSize``.
     package var rowCount: Int { rows.count }
 
     /// The number of message ids that are remembered to recognize duplicates.

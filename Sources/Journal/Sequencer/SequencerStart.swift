@@ -80,6 +80,7 @@ package struct SequencerSettings: Sendable {
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
     /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`.
+    /// A row with a long key or many readers counts as several rows: see ``RowSize``.
     ///
     /// One user who fills the tables must not block all other users. So there is a reserve of 25% above the limit, and
     /// each user can add rows to it up to 5% of the limit. With the default of 1,000,000 rows, that is 250,000 extra

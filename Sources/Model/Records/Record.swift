@@ -13,8 +13,8 @@ package final class Record: Sendable {
     package let body: Body
     /// The message; nil for other records.
     package let message: Message?
-    /// The memory that a message's payload and headers use, in bytes; 0 for other records. If the message deletes a
-    /// table row, the count also includes ``Message/formerPayload``.
+    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a table row, the
+    /// count also includes the lists of readers and ``Message/formerPayload``.
     package let payloadCount: Int
 
     /// The content of a record. The rare cases are indirect, so that the record of a message is small.
@@ -118,8 +118,10 @@ package final class Message: Sendable, Equatable {
     /// The approximate memory use of a header in addition to its text, in bytes.
     private static let headerOverhead = 64
 
+    private var rowSize: Int { (row?.memorySize ?? 0) + (formerPayload?.count ?? 0) }
+
     fileprivate var memorySize: Int {
-        size + (metadata?.headers.count ?? 0) * Self.headerOverhead + (formerPayload?.count ?? 0)
+        size + (metadata?.headers.count ?? 0) * Self.headerOverhead + rowSize
     }
 
     /// Compares all fields except ``formerPayload``, which is not stored on disk.

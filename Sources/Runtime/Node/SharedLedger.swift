@@ -276,7 +276,8 @@ extension Refusal {
         case .rowHiddenFromOwner:
             self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")
-        case .rowLimit(let limit): self = .unavailable("this node has reached its limit of \(limit) table rows")
+        case .rowLimit(let limit):
+            self = .unavailable("this node has reached its limit of \(limit) table rows (large rows count as several)")
         }
     }
 }

@@ -202,6 +202,62 @@ struct RowTests {
         #expect(sequencer.rowCount == 0)
     }
 
+    /// Readers whose names count as 64 bytes each.
+    private func readers(_ numbers: Range<Int>) -> RowDraft.Readers {
+        .changed(RowReaders(users: numbers.map { "reader-name-\(1_000 + $0)" }, groups: []))
+    }
+
+    @Test("counts a row with a long key or many readers as several rows")
+    func weight() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])
+        _ = try sequencer.publish(draft(String(repeating: "k", count: 255), "1"), at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 2)
+        _ = try sequencer.publish(draft("a", "1", readers: readers(0..<100)), at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 53)
+        let refused = sequencer.publish(draft("b", "1", readers: readers(0..<200)), at: wall, into: &batch)
+        #expect(refused == .failure(.rowLimit(100)))
+        _ = try sequencer.destroy(table, at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 0)
+    }
+
+    @Test("counts the readers of the rows that it finds after a restart")
+    func weightAfterRestart() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])
+        _ = try sequencer.publish(draft("a", "1", readers: readers(0..<100)), at: wall, into: &batch).get()
+        let record = try #require(batch.last?.record)
+        let head = try #require(RowHead(record))
+        var start = SequencerStart(origin: own)
+        start.rows = [TopicGeneration(name: table, generation: 1): ["a": head]]
+        #expect(Sequencer(start: start).rowCount == 51)
+        // Caches and queues limit their memory with this number.
+        #expect(record.payloadCount == 6_401)
+    }
+
+    @Test("refuses more readers at its limit, but accepts new values, fewer readers and deletions")
+    func growthAtLimit() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 11), [])
+        _ = try sequencer.publish(draft("a", "1", readers: readers(0..<20)), at: wall, into: &batch).get()
+        let refused = sequencer.publish(draft("a", "2", readers: readers(0..<24)), at: wall, into: &batch)
+        #expect(refused == .failure(.rowLimit(11)))
+        for next in [draft("a", "3"), draft("a", "4", readers: readers(0..<19)), draft("a", "null")] {
+            _ = try sequencer.publish(next, at: wall, into: &batch).get()
+            #expect(sequencer.rowCount <= 11)
+        }
+        // The old readers remain as former readers, so different readers need more room.
+        let replaced = sequencer.publish(draft("a", "5", readers: readers(20..<39)), at: wall, into: &batch)
+        #expect(replaced == .failure(.rowLimit(11)))
+    }
+
+    @Test("restricts a public row to a few readers at its limit, but not to many")
+    func restrictionAtLimit() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 1), [])
+        _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
+        let refused = sequencer.publish(draft("a", "2", readers: readers(0..<100)), at: wall, into: &batch)
+        #expect(refused == .failure(.rowLimit(1)))
+        _ = try sequencer.publish(draft("a", "2", readers: readers(0..<4)), at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 2)
+    }
+
     @Test("lets each user create a few rows above its limit, until a shared reserve is used up")
     func reserve() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])

@@ -1,0 +1,62 @@
+extension String {
+    /// The approximate memory that a node needs to keep this name in a list, in bytes.
+    var memorySize: Int { utf8.count + Self.nameOverhead }
+
+    /// The size of a string value plus the header of its heap allocation.
+    private static let nameOverhead = 48
+}
+
+extension [String] {
+    /// The approximate memory that these names use, in bytes.
+    var memorySize: Int { reduce(0) { $0 + $1.memorySize } }
+
+    /// The memory of the names that are not in `other`. Both lists must be sorted.
+    fileprivate func sizeOfNames(notIn other: [String]) -> Int {
+        var size = 0
+        var index = 0
+        for name in self {
+            while index < other.count, other[index] < name { index += 1 }
+            if index == other.count || other[index] != name { size += name.memorySize }
+        }
+        return size
+    }
+}
+
+extension RowReaders {
+    fileprivate var memorySize: Int { users.memorySize + groups.memorySize }
+}
+
+extension RowVersion {
+    /// The approximate memory that the readers and the former readers use, in bytes.
+    var memorySize: Int {
+        let current = readers?.memorySize ?? 0
+        guard case .some(let earlier) = former else { return current }
+        return current + earlier.memorySize
+    }
+}
+
+/// Measures rows for a node's row limit.
+package enum RowSize {
+    /// A row counts as one more row for each this many bytes of its key and names.
+    private static let bytesPerRow = 256
+
+    /// How many rows a row counts as; at least 1.
+    ///
+    /// The next write copies the readers to the former readers. The result already includes this copy. So the weight
+    /// does not rise when a write deletes the row, removes readers or changes only the value.
+    package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
+        let current = readers?.memorySize ?? 0
+        var size = key.memorySize + current
+        switch former {
+        case .everybody: break
+        case .nobody: size += current
+        case .some(let earlier):
+            size += earlier.memorySize
+            if let readers {
+                size += readers.users.sizeOfNames(notIn: earlier.users)
+                size += readers.groups.sizeOfNames(notIn: earlier.groups)
+            }
+        }
+        return 1 + size / bytesPerRow
+    }
+}
