@@ -159,7 +159,8 @@ extension Log {
         guard let index = topics.index(forKey: key) else {
             // The topic has no index. Either this is its first message, or the topic was deleted.
             guard registry.ended(message.topic) < message.generation else { return }
-            topics[key] = MessageIndex(deduplication: deduplication, ring: RecordBuffer())
+            let ring = RecordBuffer(owner: registry.topic(message.topic)?.owner ?? "")
+            topics[key] = MessageIndex(deduplication: deduplication, ring: ring)
             return keepInMemory(sequenced)
         }
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)
@@ -168,12 +169,14 @@ extension Log {
             return topics[valueAt: index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
         }
         var dropped: [Entry] = []
+        let owner: String = topics[valueAt: index].ring?.owner ?? registry.topic(message.topic)?.owner ?? ""
         let (isNew, change) = topics[valueAt: index].appendToRing(
-            sequenced, message, messages: settings.ringMessages, bytes: settings.ringBytes, dropped: &dropped)
+            sequenced, message, owner: owner, messages: settings.ringMessages, bytes: settings.ringBytes,
+            dropped: &dropped)
         for entry in dropped { markDead(entry) }
         guard isNew else { return }
-        ringUsage.append(key, sequence: sequenced.sequence, change: change)
-        while let oldest = ringUsage.popOldest(over: settings.ringsBytes) {
+        ringUsage.append(key, owner: owner, sequence: sequenced.sequence, change: change)
+        while let oldest = ringUsage.popExcess() {
             if topics[oldest.key]?.ring?.oldest == oldest.sequence { dropFromRing(oldest.key) }
         }
         if ringUsage.isMostlyDropped {
@@ -183,11 +186,12 @@ extension Log {
 
     /// Drops the oldest message from a memory topic's ring buffer.
     mutating func dropFromRing(_ key: TopicGeneration) {
+        guard let owner = topics[key]?.ring?.owner else { return }
         if registry.topic(key.name)?.durability == .disk {
-            return ringUsage.subtract(topics[key]?.dropFromRingKeepingDisk() ?? 0)
+            return ringUsage.subtract(topics[key]?.dropFromRingKeepingDisk() ?? 0, owner: owner)
         }
         var dropped: [Entry] = []
-        if let cost = topics[key]?.dropFromRing(into: &dropped) { ringUsage.subtract(cost) }
+        if let cost = topics[key]?.dropFromRing(into: &dropped) { ringUsage.subtract(cost, owner: owner) }
         for entry in dropped { markDead(entry) }
     }
 
@@ -208,7 +212,7 @@ extension Log {
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }
-            ringUsage.subtract(index.ring?.bytes ?? 0)
+            if let ring = index.ring { ringUsage.subtract(ring.bytes, owner: ring.owner) }
             for partition in index.partitions {
                 for number in 0..<partition.count { markDead(partition[number]) }
             }

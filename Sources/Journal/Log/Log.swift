@@ -18,7 +18,7 @@ package struct Log: Sendable {
     /// Tells where in the log to start reading to find the recent message ids, so that a restart does not have to read
     /// the whole log.
     var recentIDs = MessageIDTimeIndex()
-    var ringUsage = RingUsage()
+    var ringUsage: RingUsage
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
     /// The position of the last appended record in each journal. A journal is the sequence of records that one node
@@ -40,6 +40,7 @@ package struct Log: Sendable {
         precondition(settings.segmentBytes <= 1 << 30, "byte offsets in a segment must fit into 32 bits")
         self.storage = storage
         self.settings = settings
+        ringUsage = RingUsage(limit: settings.ringsBytes)
         reserve = DiskReserve(size: settings.reserveBytes)
         emptyIndex = MessageIndex(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))
     }

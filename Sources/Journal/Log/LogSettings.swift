@@ -11,8 +11,8 @@ package struct LogSettings: Sendable {
     package var ringMessages = 1_000
     /// The maximum number of bytes kept for one memory topic. Default 1 MiB.
     package var ringBytes = 1 << 20
-    /// The maximum number of bytes kept for all memory topics together; the oldest messages are dropped first. Default
-    /// 64 MiB.
+    /// The maximum number of bytes kept for all memory topics together. ``RingUsage`` chooses which messages are
+    /// dropped. Default 64 MiB.
     package var ringsBytes = 64 << 20
     /// Two messages with the same publisher and message id are duplicates if their times differ by at most this
     /// duration. Default 5 minutes.

@@ -52,13 +52,13 @@ struct Author {
     mutating func creation(
         _ topic: TopicName = .news, origin: Origin = .first, generation: UInt32 = 1,
         kind: TopicDefinition.Kind = .stream, durability: TopicDefinition.Durability = .disk,
-        retention: Retention = .unlimited, time: UInt64 = 1
+        retention: Retention = .unlimited, time: UInt64 = 1, owner: String = "ann"
     ) -> Sequenced {
         sequenced(
             origin, slot: .system, time: time,
             .topic(
                 .created(
-                    topic, generation: generation, kind: kind, durability: durability, owner: "ann", groups: [],
+                    topic, generation: generation, kind: kind, durability: durability, owner: owner, groups: [],
                     settings: TopicSettings(retention: retention))))
     }
 

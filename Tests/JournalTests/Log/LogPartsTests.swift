@@ -76,25 +76,45 @@ struct RingUsageTests {
 
     @Test("returns the oldest messages while it is over the limit")
     func limit() {
-        var usage = RingUsage()
-        for sequence in 1...3 { usage.append(news, sequence: UInt64(sequence), change: 100) }
-        #expect(usage.popOldest(over: 300) == nil)
-        #expect(usage.popOldest(over: 250)?.sequence == 1)
+        var usage = RingUsage(limit: 1_000)
+        for sequence in 1...10 { usage.append(news, owner: "u\(sequence)", sequence: UInt64(sequence), change: 100) }
+        let atLimit = usage.popExcess()
+        usage.append(news, owner: "ann", sequence: 11, change: 120)
+        let first = usage.popExcess()
         // The caller reports what it has dropped.
-        usage.subtract(100)
-        #expect(usage.bytes == 200 && usage.popOldest(over: 250) == nil)
-        #expect(usage.popOldest(over: 100)?.sequence == 2)
+        usage.subtract(100, owner: "u1")
+        let second = usage.popExcess()
+        usage.subtract(100, owner: "u2")
+        let belowLimit = usage.popExcess()
+        #expect(atLimit == nil && belowLimit == nil)
+        #expect(first?.sequence == 1)
+        #expect(second?.sequence == 2)
+        #expect(usage.bytes == 920)
     }
 
-    @Test("removes dropped messages from its list when they are the majority")
+    @Test("returns the messages of the largest owner first")
+    func largestOwner() {
+        var usage = RingUsage(limit: 1_000)
+        usage.append(news, owner: "ann", sequence: 1, change: 300)
+        for sequence in 2...9 { usage.append(news, owner: "eve", sequence: UInt64(sequence), change: 100) }
+        let first = usage.popExcess()
+        usage.subtract(100, owner: "eve")
+        usage.append(news, owner: "bob", sequence: 10, change: 100)
+        let second = usage.popExcess()
+        #expect(first?.sequence == 2)
+        #expect(second?.sequence == 3)
+    }
+
+    @Test("removes dropped messages from its lists when they are the majority")
     func dropped() {
-        var usage = RingUsage()
-        for sequence in 1...2_000 { usage.append(news, sequence: UInt64(sequence), change: 300) }
+        var usage = RingUsage(limit: 1_000)
+        for sequence in 1...2_000 { usage.append(news, owner: "ann", sequence: UInt64(sequence), change: 300) }
         #expect(!usage.isMostlyDropped)
-        usage.subtract(1_990 * 300)
+        usage.subtract(1_990 * 300, owner: "ann")
         #expect(usage.isMostlyDropped)
         usage.removeDropped { $0.sequence > 1_990 }
-        #expect(!usage.isMostlyDropped && usage.popOldest(over: 0)?.sequence == 1_991)
+        let next = usage.popExcess()
+        #expect(!usage.isMostlyDropped && next?.sequence == 1_991)
     }
 }
 

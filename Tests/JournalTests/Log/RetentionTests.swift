@@ -192,6 +192,20 @@ struct RetentionTests {
         #expect(try log.follow(one).sequences == [6, 7])
     }
 
+    @Test("keeps the messages of a memory topic when another user fills the memory")
+    mutating func fairEviction() throws {
+        var settings = LogSettings()
+        settings.ringsBytes = 20 * 300
+        var log = try Log.open(storage, settings: settings).log
+        let other = TopicName.topic("other")
+        try log.store([author.creation(durability: .memory), author.creation(other, durability: .memory, owner: "eve")])
+        let kept = author.message(isOfMemory: true)
+        try log.store([kept])
+        for _ in 0..<100 { try log.store([author.message(topic: other, isOfMemory: true)]) }
+        #expect(log.memoryBytes <= settings.ringsBytes)
+        #expect(try log.follow().sequences == [kept.sequence])
+    }
+
     @Test("keeps the messages of a topic that moved from memory to disk when it rewrites their segment")
     mutating func rewritingAfterMemory() throws {
         var settings = LogSettings.small

@@ -45,8 +45,9 @@ extension Log {
                 || ring[0].record.time.wall.milliseconds < oldest
         }
         var dropped: [Entry] = []
+        let owner = topics[valueAt: index].ring?.owner ?? ""
         while isExcessive(topics[valueAt: index]), topics[valueAt: index].count > 0 {
-            ringUsage.subtract(topics[valueAt: index].dropFirstArrived(into: &dropped))
+            ringUsage.subtract(topics[valueAt: index].dropFirstArrived(into: &dropped), owner: owner)
         }
         for entry in dropped { markDead(entry) }
     }

@@ -54,9 +54,9 @@ struct MessageIndex: Sendable {
     /// - Parameter dropped: receives the entry of each dropped message that was stored on disk. Even a memory topic can
     ///   have messages on disk, if another node created the same topic as a disk topic at the same time.
     mutating func appendToRing(
-        _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
+        _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
-        if ring == nil { extras.value.ring = RecordBuffer() }
+        if ring == nil { extras.value.ring = RecordBuffer(owner: owner) }
         guard
             append(
                 message, of: sequenced.record, sequence: sequenced.sequence, segment: 0, position: 0,

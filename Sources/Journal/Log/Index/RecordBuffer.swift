@@ -9,6 +9,10 @@ struct RecordBuffer: Sendable {
     // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.
     private var storage = Deque<(sequence: UInt64, record: Record)>()
     private(set) var bytes = 0
+    /// For a ring buffer, the owner of its topic. The buffer's memory counts towards this user's share.
+    let owner: String
+
+    init(owner: String = "") { self.owner = owner }
 
     var count: Int { storage.count }
     var oldest: UInt64? { storage.first?.sequence }

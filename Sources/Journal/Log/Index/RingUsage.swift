@@ -1,39 +1,99 @@
 import DequeModule
 
-/// The total memory used by the ring buffers of all memory topics, and the arrival order of their messages.
+/// Tracks the memory used by the ring buffers of all memory topics, and chooses the message to drop when it is full.
+///
+/// If the topics of some owners use more than an eighth of the limit, the largest of these owners loses its oldest
+/// message. So one user cannot displace the messages of all others. If there is no such owner, the oldest message of
+/// all is dropped. So the old messages of many idle owners cannot displace the new messages of a busy one.
 package struct RingUsage: Sendable {
     /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
         package let key: TopicGeneration
         package let sequence: UInt64
+        let owner: String
     }
 
+    /// The messages in the topics of one owner.
+    private struct Account: Sendable {
+        var bytes = 0
+        /// Oldest first. Each of these entries is also in the list of all arrivals.
+        var arrivals = Deque<Arrival>()
+
+        /// Returns the new size in bytes.
+        mutating func append(_ arrival: Arrival, change: Int) -> Int {
+            arrivals.append(arrival)
+            bytes += change
+            return bytes
+        }
+    }
+
+    /// An owner is large if it uses more than the limit divided by this number.
+    private static let shares = 8
+
+    private let limit: Int
     /// Oldest first.
     private var arrivals = Deque<Arrival>()
+    /// Only owners who have messages have an account.
+    private var accounts: [String: Account] = [:]
+    /// There are at most about ``shares`` large owners.
+    private var largeOwners: [String] = []
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0
 
-    package init() {}
+    /// - Parameter limit: the maximum size of all ring buffers together, in bytes.
+    package init(limit: Int) { self.limit = limit }
 
-    /// Records the arrival of a new message.
+    /// Records the arrival of a new message in a topic of `owner`.
     ///
     /// - Parameter change: the net change in the size of the topic's ring buffer, in bytes. It is negative if the ring
     ///   buffer dropped more bytes than the new message added.
-    package mutating func append(_ key: TopicGeneration, sequence: UInt64, change: Int) {
+    package mutating func append(_ key: TopicGeneration, owner: String, sequence: UInt64, change: Int) {
+        let arrival = Arrival(key: key, sequence: sequence, owner: owner)
         bytes += change
-        arrivals.append(Arrival(key: key, sequence: sequence))
+        arrivals.append(arrival)
+        let used = accounts[owner, default: Account()].append(arrival, change: change)
+        updateLargeOwners(owner, from: used - change, to: used)
     }
 
-    /// Must be called when a ring buffer has dropped messages of this size.
-    package mutating func subtract(_ size: Int) { bytes -= size }
+    /// Must be called when a ring buffer of `owner` has dropped messages of this size.
+    package mutating func subtract(_ size: Int, owner: String) {
+        bytes -= size
+        guard let index = accounts.index(forKey: owner) else { return }
+        accounts.values[index].bytes -= size
+        let used = accounts.values[index].bytes
+        if used <= 0 { accounts.remove(at: index) }
+        updateLargeOwners(owner, from: used + size, to: used)
+    }
 
-    /// If the ring buffers use more than `limit` bytes, removes and returns the entry of the oldest message.
-    package mutating func popOldest(over limit: Int) -> Arrival? { bytes > limit ? arrivals.popFirst() : nil }
+    private mutating func updateLargeOwners(_ owner: String, from before: Int, to after: Int) {
+        let share = limit / Self.shares
+        if before <= share, after > share { largeOwners.append(owner) }
+        if before > share, after <= share { largeOwners.removeAll { $0 == owner } }
+    }
+
+    /// If the ring buffers use more than the limit, removes and returns the entry of the next message to drop.
+    package mutating func popExcess() -> Arrival? {
+        guard bytes > limit else { return nil }
+        if let owner = largestOwner, let oldest = accounts[owner]?.arrivals.popFirst() { return oldest }
+        guard let oldest = arrivals.popFirst() else { return nil }
+        if accounts[oldest.owner]?.arrivals.first?.sequence == oldest.sequence {
+            _ = accounts[oldest.owner]?.arrivals.popFirst()
+        }
+        return oldest
+    }
+
+    private var largestOwner: String? { largeOwners.max { size(of: $0) < size(of: $1) } }
+
+    private func size(of owner: String) -> Int { accounts[owner]?.bytes ?? 0 }
 
     /// Whether most entries in `arrivals` refer to dropped messages. If so, the caller must call
     /// ``removeDropped(isKept:)`` to keep `arrivals` from growing without limit.
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.
-    package mutating func removeDropped(isKept: (Arrival) -> Bool) { arrivals.removeAll { !isKept($0) } }
+    package mutating func removeDropped(isKept: (Arrival) -> Bool) {
+        arrivals.removeAll { !isKept($0) }
+        accounts = accounts.mapValues { Account(bytes: $0.bytes) }
+        for arrival in arrivals { accounts[arrival.owner]?.arrivals.append(arrival) }
+    }
 }
