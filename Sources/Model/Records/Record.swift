@@ -13,8 +13,9 @@ package final class Record: Sendable {
     package let body: Body
     /// The message; nil for other records.
     package let message: Message?
-    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a table row, the
-    /// count also includes the lists of readers and ``Message/formerPayload``.
+    /// The memory that a message's payload and headers use, in bytes. For a table row, the count also includes the
+    /// lists of readers and ``Message/formerPayload``. For a topic's creation, it is the memory of the topic's groups.
+    /// It is 0 for other records.
     package let payloadCount: Int
 
     /// The content of a record. The rare cases are indirect, so that the record of a message is small.
@@ -25,6 +26,14 @@ package final class Record: Sendable {
         indirect case departure(DepartureRecord)
         indirect case schedule(ScheduleChange)
         indirect case purge(PurgeRecord)
+
+        fileprivate var memorySize: Int {
+            switch self {
+            case .message(let message): message.memorySize
+            case .topic(.created(_, _, _, _, _, let groups, _)): groups.memorySize
+            case .topic, .member, .departure, .schedule, .purge: 0
+            }
+        }
     }
 
     package init(origin: Origin, slot: Slot, position: UInt64, time: HybridTime, seen: UInt64, body: Body) {
@@ -35,7 +44,7 @@ package final class Record: Sendable {
         self.seen = seen
         self.body = body
         message = if case .message(let message) = body { message } else { nil }
-        payloadCount = message?.memorySize ?? 0
+        payloadCount = body.memorySize
     }
 
     /// A copy of the record with another body.

@@ -13,6 +13,7 @@ package struct Registry: Equatable, Sendable {
     package private(set) var departed: [NodeID: Departure]
     /// All schedules by id, including removed ones.
     package private(set) var schedules: [String: ScheduleEntry] = [:]
+    private var groupLists = GroupLists()
 
     /// The name that a node announced in its ``MemberRecord``, and the stamp of that record.
     package struct Member: Equatable, Sendable {
@@ -49,13 +50,15 @@ package struct Registry: Equatable, Sendable {
     /// Merges a change. Returns the topic's definition before and after it, or nil if the change has no effect.
     @discardableResult
     package mutating func merge(_ change: TopicChange, stamp: Stamp) -> TopicTransition? {
-        transition(of: change.name) { $0.merge(change, stamp: stamp) }
+        let shared = groupLists.sharingGroups(of: change)
+        return transition(of: change.name) { $0.merge(shared, stamp: stamp) }
     }
 
     /// Merges another node's entry for a topic name.
     @discardableResult
     package mutating func merge(_ entry: TopicEntry) -> TopicTransition? {
-        transition(of: entry.name) { $0.merge(entry) }
+        let shared = groupLists.sharingGroups(of: entry)
+        return transition(of: entry.name) { $0.merge(shared) }
     }
 
     /// If this registry holds a definition that equals `definition`, replaces it with `definition`. Registries then
