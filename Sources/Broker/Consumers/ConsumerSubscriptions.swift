@@ -45,7 +45,7 @@ struct ConsumerSubscriptions {
     /// The subscriptions that match a topic. Subscriptions that belong to a group are left out.
     mutating func matching(_ topic: TopicName) -> [ConsumerSubscription] {
         if let lastMatch, lastMatch.topic == topic { return lastMatch.subscriptions }
-        let found = ([TopicFilter(topic)] + wildcards.matching(topic)).compactMap { all[ID($0)] }
+        let found = ([TopicFilter(topic)] + wildcards.matching(topic).sorted()).compactMap { all[ID($0)] }
         lastMatch = (topic, found)
         return found
     }

@@ -26,7 +26,7 @@ struct LoopView {
 
     /// Whether any of a session's subscriptions matches a topic.
     func isSubscribed(_ sessionIndex: SessionIndex, to topic: TopicIndex, named name: TopicName) -> Bool {
-        sessions[sessionIndex].feeds[topic] != nil || !sessions[sessionIndex].wildcards.matching(name).isEmpty
+        sessions[sessionIndex].feeds[topic] != nil || sessions[sessionIndex].wildcards.hasMatch(for: name)
             || consumerStanding(sessionIndex, name) != nil
     }
 
@@ -124,7 +124,7 @@ struct LoopView {
         let permission = access.obstacle(
             to: .read, name, topics.readDefinition(of: topics[topic]), for: session.principal)
         let filter = TopicFilter(name)
-        let isSubscribed = session.subscriptions[filter] != nil || !session.wildcards.matching(name).isEmpty
+        let isSubscribed = session.subscriptions[filter] != nil || session.wildcards.hasMatch(for: name)
         if let permission { return (.forbidden, permission) }
         if let standing = consumerStanding(sessionIndex, name) { return standing }
         if isSubscribed || session.tasks[filter] != nil { return (.subscribing, "its subscription is not live yet") }

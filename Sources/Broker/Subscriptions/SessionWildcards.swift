@@ -23,8 +23,16 @@ struct SessionWildcards {
         shapes.count < Self.shapeLimit || shapes[Self.shape(of: filter)] != nil
     }
 
-    /// The filters that match a topic, sorted.
-    func matching(_ topic: TopicName) -> [TopicFilter] { isEmpty ? [] : filters.matches(topic).map(\.filter) }
+    /// Whether any filter matches a topic.
+    func hasMatch(for topic: TopicName) -> Bool { !isEmpty && filters.hasMatch(for: topic) }
+
+    /// The filters that match a topic, in no particular order.
+    func matching(_ topic: TopicName) -> [TopicFilter] {
+        guard !isEmpty else { return [] }
+        var found: [TopicFilter] = []
+        filters.forEachMatch(for: topic) { filter, _ in found.append(filter) }
+        return found
+    }
 
     /// Adds a filter that the session does not have yet.
     mutating func insert(_ filter: TopicFilter) {

@@ -186,10 +186,13 @@ extension Shard {
 
     /// Starts to deliver a topic's messages to a session, beginning after `cursor`. The session receives everything
     /// that this loop delivers from now on.
+    ///
+    /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func follow(
-        _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, _ turn: inout Turn
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, wildcards: [TopicFilter]? = nil,
+        _ turn: inout Turn
     ) {
-        let selectors = selectors(sessionIndex, topics[topic].name)
+        let selectors = selectors(sessionIndex, topics[topic].name, wildcards: wildcards)
         let stage: TopicFeed.Stage
         if sessions[sessionIndex].isCongested {
             stage = .reading(TopicFeed.Reading(cursor: cursor, after: topics.deliveredThrough))
@@ -206,40 +209,49 @@ extension Shard {
     /// If the topic is new, the session reads it from the client's cursor in `since`, or from the beginning if there is
     /// no such cursor. If the session has just gained read access to an existing topic, it gets only future messages.
     ///
-    /// - Parameter isNew: whether the topic was created just now.
+    /// - Parameters:
+    ///   - filters: the session's wildcards that match the topic, in any order.
+    ///   - isNew: whether the topic was created just now.
     func joinByWildcard(
-        _ sessionIndex: SessionIndex, _ topic: TopicIndex, isNew: Bool, _ turn: inout Turn
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, matching filters: [TopicFilter], isNew: Bool,
+        _ turn: inout Turn
     ) {
-        guard let session = sessions[ifOpen: sessionIndex], let name = topics[ifKnown: topic]?.name,
-            session.feeds[topic] == nil
+        guard !filters.isEmpty, let connection = sessions[ifOpen: sessionIndex]?.connection,
+            let name = topics[ifKnown: topic]?.name, sessions[sessionIndex].feeds[topic] == nil,
+            readRefusal(sessionIndex, topic) == nil
         else { return }
-        let filters = wildcards(sessionIndex, matching: name)
-        guard !filters.isEmpty, readRefusal(sessionIndex, topic) == nil else { return }
         let heads = topics[topic].heads
-        let isHeld = topicWork.gather(topic, named: name, for: sessions[sessionIndex].connection)
-        var startCursor: Cursor?
-        for filter in filters {
-            guard
-                let pendingCursors = sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(
-                    forKey: name)
-            else { continue }
-            sessions[sessionIndex].pendingCursorEntries -= 1 + pendingCursors.entryCount
-            startCursor = pendingCursors
-        }
+        let isHeld = topicWork.gather(topic, named: name, for: connection)
+        let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
             // Limit the cursor to this node's latest offsets, as the log does for an existing table. If the client's
             // cursor were ahead of them, the client would miss rows that reach this node later.
             if topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
-            startFeed(
-                TopicFeed(selectors: selectors(sessionIndex, name), stage: .reading(reading)), sessionIndex, topic,
-                &turn)
+            let feed = TopicFeed(selectors: selectors(sessionIndex, name, wildcards: filters), stage: .reading(reading))
+            startFeed(feed, sessionIndex, topic, &turn)
             return continueCatchUp(sessionIndex, topic, &turn)
         }
         if isHeld { return holdReader(sessionIndex, topic, &turn) }
-        if !isNew, !heads.offsets.isEmpty { turn.emit(.notify(session.connection, .cursor(name, heads))) }
-        follow(sessionIndex, topic, from: heads, &turn)
+        if !isNew, !heads.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, heads))) }
+        follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
+    }
+
+    /// Removes and returns the cursor that the client sent for a topic before the session could follow it. If several
+    /// subscriptions have such a cursor, the one whose filter sorts last wins.
+    private func removePendingCursor(
+        for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex
+    ) -> Cursor? {
+        guard sessions[sessionIndex].pendingCursorEntries > 0 else { return nil }
+        var found: [(filter: TopicFilter, cursor: Cursor)] = []
+        for filter in filters {
+            guard let cursor = sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(forKey: name)
+            else { continue }
+            sessions[sessionIndex].pendingCursorEntries -= 1 + cursor.entryCount
+            found.append((filter, cursor))
+        }
+        return found.max(by: { $0.filter < $1.filter })?.cursor
     }
 }
 

@@ -323,18 +323,16 @@ extension Shard {
         return topic
     }
 
-    /// Returns the wildcard subscriptions of a session that match a topic, in order.
-    func wildcards(_ sessionIndex: SessionIndex, matching topic: TopicName) -> [TopicFilter] {
-        sessions[sessionIndex].wildcards.matching(topic)
-    }
-
     /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an
     /// empty array means none.
-    func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName) -> [Selector]? {
+    ///
+    /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
+    func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName, wildcards: [TopicFilter]? = nil) -> [Selector]? {
         let named = sessions[sessionIndex].subscriptions[TopicFilter(topic)]?.selector
         if named?.isUnconditional == true { return nil }
         var selectors = named.map { [$0] } ?? []
-        for filter in wildcards(sessionIndex, matching: topic) {
+        let filters = wildcards ?? sessions[sessionIndex].wildcards.matching(topic)
+        for filter in filters {
             guard let selector = sessions[sessionIndex].subscriptions[filter]?.selector else { continue }
             if selector.isUnconditional { return nil }
             selectors.append(selector)

@@ -233,7 +233,7 @@ extension Shard {
             let portion = followed.prefix(topicWork.left)
             topicWork.spend(portion.count)
             for topic in portion {
-                guard let name = topics[ifKnown: topic]?.name, !filters.matches(name).isEmpty else { continue }
+                guard let name = topics[ifKnown: topic]?.name, filters.hasMatch(for: name) else { continue }
                 refresh(sessionIndex, topic, &turn)
             }
             leaving.topics = .among(followed[portion.endIndex...], filters)
@@ -265,7 +265,9 @@ extension Shard {
         let names = topics.names.matching(nil, after: check.last, limit: topicWork.left)
         topicWork.spend(names.count)
         for name in names.names {
-            if let topic = topics.index(of: name) { joinByWildcard(sessionIndex, topic, isNew: false, &turn) }
+            guard let topic = topics.index(of: name), sessions[sessionIndex].feeds[topic] == nil else { continue }
+            let filters = sessions[sessionIndex].wildcards.matching(name)
+            joinByWildcard(sessionIndex, topic, matching: filters, isNew: false, &turn)
         }
         check.last = names.last
         return names.last == nil ? nil : .checkAccess(check)

@@ -86,12 +86,18 @@ extension Shard {
         _ topic: TopicIndex, isNew: Bool, _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name else { return }
-        var joined: Set<ConnectionID> = []
-        for connection in subscriptions.wildcards(matching: name).flatMap(\.value) {
-            guard joined.insert(connection).inserted, let sessionIndex = sessions.index(of: connection) else {
-                continue
+        // One search serves all sessions, because a search costs much more than adding a session to the topic.
+        var connections: [ConnectionID] = []
+        var filters: [ConnectionID: [TopicFilter]] = [:]
+        for (filter, subscribers) in subscriptions.wildcards(matching: name) {
+            for connection in subscribers {
+                if filters[connection] == nil { connections.append(connection) }
+                filters[connection, default: []].append(filter)
             }
-            joinByWildcard(sessionIndex, topic, isNew: isNew, &turn)
+        }
+        for connection in connections {
+            guard let sessionIndex = sessions.index(of: connection) else { continue }
+            joinByWildcard(sessionIndex, topic, matching: filters[connection] ?? [], isNew: isNew, &turn)
         }
     }
 }

@@ -39,6 +39,8 @@ struct LocalInterest {
 
     /// The version of the set that added the oldest filter matching `topic`; nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
-        since.matches(topic).map(\.value).min()
+        var oldest: UInt64?
+        since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }
+        return oldest
     }
 }

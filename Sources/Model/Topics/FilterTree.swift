@@ -47,15 +47,29 @@ package struct FilterTree<Value> {
         return change(&value)
     }
 
-    /// The filters that match a topic name, sorted, with their values.
+    /// The filters that match a topic name, sorted, with their values. If the order does not matter, use
+    /// ``forEachMatch(for:_:)``, which is faster.
     package func matches(_ name: TopicName) -> [(filter: TopicFilter, value: Value)] {
         var found: [(filter: TopicFilter, value: Value)] = []
-        if wildcardCount > 0 {
-            root.collect(TopicLevel.all(in: name.text), isSystem: name.isSystem, at: 0, into: &found)
-        }
-        if let value = exact[name] { found.append((TopicFilter(name), value)) }
+        forEachMatch(for: name) { filter, value in found.append((filter, value)) }
         if found.count > 1 { found.sort { $0.filter < $1.filter } }
         return found
+    }
+
+    /// Calls `body` with each filter that matches a topic name. The order differs between processes, so the caller's
+    /// effects must not depend on it.
+    package func forEachMatch(for name: TopicName, _ body: (TopicFilter, Value) -> Void) {
+        _ = hasMatch(for: name) { filter, value in
+            body(filter, value)
+            return false
+        }
+    }
+
+    /// Visits the filters that match a topic name, until `isWanted` returns true.
+    private func hasMatch(for name: TopicName, where isWanted: (TopicFilter, Value) -> Bool) -> Bool {
+        if let value = exact[name], isWanted(TopicFilter(name), value) { return true }
+        guard wildcardCount > 0 else { return false }
+        return root.hasMatch(TopicLevel.all(in: name.text), isSystem: name.isSystem, at: 0, where: isWanted)
     }
 
     /// A tree node. It groups the filters that start with the same levels.
@@ -112,16 +126,17 @@ package struct FilterTree<Value> {
             return true
         }
 
-        func collect(
-            _ levels: [TopicLevel], isSystem: Bool, at depth: Int,
-            into found: inout [(filter: TopicFilter, value: Value)]
-        ) {
+        func hasMatch(
+            _ levels: [TopicLevel], isSystem: Bool, at depth: Int, where isWanted: (TopicFilter, Value) -> Bool
+        ) -> Bool {
             for (filter, value) in filters where filter.covers(levels, isSystem: isSystem) {
-                found.append((filter, value))
+                if isWanted(filter, value) { return true }
             }
-            guard !children.isEmpty, depth < levels.count else { return }
-            children[levels[depth]]?.collect(levels, isSystem: isSystem, at: depth + 1, into: &found)
-            children[.one]?.collect(levels, isSystem: isSystem, at: depth + 1, into: &found)
+            guard !children.isEmpty, depth < levels.count else { return false }
+            if children[levels[depth]]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, where: isWanted) == true {
+                return true
+            }
+            return children[.one]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, where: isWanted) == true
         }
     }
 }
@@ -133,7 +148,7 @@ extension FilterTree where Value == Void {
     }
 
     /// Whether any filter matches a topic name.
-    package func hasMatch(for name: TopicName) -> Bool { !matches(name).isEmpty }
+    package func hasMatch(for name: TopicName) -> Bool { hasMatch(for: name, where: { _, _ in true }) }
 }
 
 extension FilterTree: Sendable where Value: Sendable {}

@@ -223,6 +223,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     /// Orders filters by their UTF-8 bytes. Comparing the strings would normalize them, which is slow.
     package static func < (left: TopicFilter, right: TopicFilter) -> Bool {
-        left != right && left.text.utf8.lexicographicallyPrecedes(right.text.utf8)
+        guard left != right else { return false }
+        var (first, second) = (left.text, right.text)
+        return first.withUTF8 { first in second.withUTF8 { first.lexicographicallyPrecedes($0) } }
     }
 }

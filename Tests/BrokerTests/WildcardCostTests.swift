@@ -1,0 +1,50 @@
+import Broker
+import Model
+import Testing
+
+@Suite("The cost of wildcards")
+struct WildcardCostTests {
+    /// Filters that start with six levels of `a` or `+`. Each number below 64 gives another shape.
+    private func shapes(_ numbers: Range<Int>, tail: String = "#") -> [TopicFilter] {
+        numbers.map { (number: Int) -> TopicFilter in
+            let levels: [String] = (0..<6).map { (bit: Int) -> String in (number >> bit) & 1 == 1 ? "+/" : "a/" }
+            return filter(levels.joined() + tail)
+        }
+    }
+
+    /// Subscribes to filters, and returns the refusals.
+    @discardableResult
+    private func subscribe(_ filters: [TopicFilter], from client: ConnectionID, on bench: Bench) -> [String] {
+        for each in filters { bench.send(.follow(each.text), from: client) }
+        bench.settle()
+        return bench.lines(client).filter { $0.hasPrefix("refused") }
+    }
+
+    @Test("does not grow with the number of matches if one match is enough")
+    func firstMatch() {
+        let name = topic("a/a/a/a/a/a/a")
+        let costs = [1, 64].map { (count: Int) -> Int? in
+            let tree = FilterTree(shapes(0..<count))
+            var isFound = tree.hasMatch(for: name)
+            let cost = InstructionCount.of { isFound = tree.hasMatch(for: name) }
+            #expect(isFound)
+            return cost
+        }
+        guard let one = costs[0], let many = costs[1] else { return }
+        #expect(many < one * 2)
+    }
+
+    @Test("of one more session does not grow with the levels of a new topic")
+    func oneSearch() {
+        func cost(sessions: UInt32, levels: Int) -> Int? {
+            let bench = Bench()
+            for index in 0..<sessions { subscribe([filter("a/#")], from: bench.open(index), on: bench) }
+            bench.create("a/first")
+            return bench.instructions { bench.create("a" + String(repeating: "/b", count: levels)) }
+        }
+        guard let short = cost(sessions: 1, levels: 1), let long = cost(sessions: 1, levels: 100),
+            let shortForMany = cost(sessions: 5, levels: 1), let longForMany = cost(sessions: 5, levels: 100)
+        else { return }
+        #expect(longForMany - shortForMany < (long - short) * 2)
+    }
+}
