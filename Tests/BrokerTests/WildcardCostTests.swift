@@ -47,4 +47,27 @@ struct WildcardCostTests {
         else { return }
         #expect(longForMany - shortForMany < (long - short) * 2)
     }
+
+    @Test("is limited for peers, which are told only the first levels")
+    func peers() {
+        let bench = Bench()
+        let (first, second) = (bench.open(0), bench.open(1))
+        subscribe([filter("a/+/a/a/a/a/+/x"), filter("a/+/a/a/a/a/x/+/+")], from: first, on: bench)
+        subscribe([filter("a/+/a/a/a/a/y/y")], from: second, on: bench)
+        #expect(bench.announced == [filter("a/+/a/a/a/a/#")])
+        bench.close(first)
+        bench.settle()
+        #expect(bench.announced == [filter("a/+/a/a/a/a/#")])
+        bench.close(second)
+        bench.settle()
+        #expect(bench.announced.isEmpty)
+    }
+
+    @Test(
+        "is limited for peers without hiding a topic from them",
+        arguments: [("a/+/c/+", "a/+/#"), ("a/b/c/+/e", "a/b/c/#"), ("+/b/", "+/b/"), ("a/b/c/d", "a/b/c/d")])
+    func widening(text: String, expected: String) {
+        let widened = filter(text).widened(afterLevels: 2)
+        #expect(widened == filter(expected) && widened.covers(filter(text)))
+    }
 }

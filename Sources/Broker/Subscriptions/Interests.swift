@@ -3,6 +3,13 @@ import Model
 /// Tracks which memory topics an event loop has asked other nodes to forward. Also tracks the subscriptions that are
 /// waiting for those nodes to confirm.
 package struct Interests {
+    /// How many levels of a wildcard the other nodes are told. For a longer wildcard, they forward more topics than it
+    /// matches.
+    ///
+    /// A peer matches each memory topic against the wildcards of all of this node's clients, on its control plane. With
+    /// this limit, the search follows at most about 128 paths, however many users and connections there are.
+    private static let announcedLevels = 6
+
     private let limit: Duration
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
@@ -37,6 +44,7 @@ package struct Interests {
     ///
     /// - Returns: the announcement that the subscription must wait for; nil if the other nodes have confirmed already.
     package mutating func hold(_ filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
+        let filter = filter.widened(afterLevels: Self.announcedLevels)
         if let interest = interests[filter] {
             if interest.count == 0 { unused.remove(filter) }
             interests[filter]!.count += 1
@@ -55,6 +63,7 @@ package struct Interests {
     /// Unregisters a subscription. When the filter has no subscriptions left, the other nodes are told to stop
     /// forwarding the matching messages. If many filters become unused at once, the nodes are told in batches.
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
+        let filter = filter.widened(afterLevels: Self.announcedLevels)
         guard let count = interests[filter]?.count, count > 0 else { return }
         interests[filter]!.count -= 1
         if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
@@ -81,7 +90,9 @@ package struct Interests {
     }
 
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
-    func isConfirmed(_ filter: TopicFilter) -> Bool { interests[filter]?.isConfirmed == true }
+    func isConfirmed(_ filter: TopicFilter) -> Bool {
+        interests[filter.widened(afterLevels: Self.announcedLevels)]?.isConfirmed == true
+    }
 
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }

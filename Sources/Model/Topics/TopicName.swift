@@ -151,6 +151,17 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return TopicName(checked: text.topicLevels[..<first].joined(separator: "/"))
     }
 
+    /// Returns a filter that matches at least the same names, and whose wildcards are all near its start.
+    ///
+    /// The first `count` levels are kept, and so are all levels before the first wildcard. If two or more levels
+    /// remain, `#` replaces them. For example, with a count of 2, `a/+/c/+` becomes `a/+/#`.
+    package func widened(afterLevels count: Int) -> TopicFilter {
+        guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
+        let kept = max(count, first, 1)
+        guard levels.count > kept + 1 else { return self }
+        return (try? TopicFilter(text.topicLevels[..<kept].joined(separator: "/") + "/#")) ?? self
+    }
+
     /// The filter `#`. It matches every topic except system topics.
     package static let everything: TopicFilter = {
         guard let filter = try? TopicFilter("#") else { preconditionFailure("# is a filter") }
