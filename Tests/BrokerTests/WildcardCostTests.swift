@@ -70,4 +70,14 @@ struct WildcardCostTests {
         let widened = filter(text).widened(afterLevels: 2)
         #expect(widened == filter(expected) && widened.covers(filter(text)))
     }
+
+    @Test("of a session reduces the number of topics that one turn subscribes it to")
+    func pacing() {
+        let bench = Bench()
+        for number in 0..<100 { bench.create("b/\(number)") }
+        let client = bench.open(0)
+        subscribe(shapes(0..<63), from: client, on: bench)
+        subscribe([filter("b/+")], from: client, on: bench)
+        #expect(bench.lists.count == 100 && bench.mostChangesOfLists <= 20)
+    }
 }

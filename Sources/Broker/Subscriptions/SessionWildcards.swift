@@ -12,11 +12,19 @@ struct SessionWildcards {
     /// Copying an empty tree is much faster than creating one, and every session needs one.
     private static let noFilters = FilterTree<Void>()
 
+    /// Searching filters with this many levels in total takes about as long as the other work for one topic.
+    private static let levelsPerUnitOfWork = 32
+
     private var filters = noFilters
     /// The number of filters with each shape.
     private var shapes: [String: Int] = [:]
+    /// The total number of levels of the different shapes.
+    private var levelCount = 0
 
     var isEmpty: Bool { shapes.isEmpty }
+
+    /// How much one topic counts towards ``ShardSettings/topicsPerTurn`` if it is matched against these filters.
+    var costPerTopic: Int { 1 + levelCount / Self.levelsPerUnitOfWork }
 
     /// Whether a filter can be added without exceeding ``shapeLimit``.
     func hasRoom(for filter: TopicFilter) -> Bool {
@@ -37,7 +45,9 @@ struct SessionWildcards {
     /// Adds a filter that the session does not have yet.
     mutating func insert(_ filter: TopicFilter) {
         filters[filter] = ()
-        shapes[Self.shape(of: filter), default: 0] += 1
+        let shape = Self.shape(of: filter)
+        if shapes[shape] == nil { levelCount += Self.levels(in: shape) }
+        shapes[shape, default: 0] += 1
     }
 
     /// Removes a filter that the session has.
@@ -45,7 +55,10 @@ struct SessionWildcards {
         filters[filter] = nil
         let shape = Self.shape(of: filter)
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
+        if shapes[shape] == nil { levelCount -= Self.levels(in: shape) }
     }
+
+    static func levels(in shape: String) -> Int { 1 + shape.utf8.count(where: { $0 == UInt8(ascii: "/") }) }
 
     static func shape(of filter: TopicFilter) -> String {
         String(decoding: filter.text.utf8.filter { "/+#".utf8.contains($0) }, as: UTF8.self)

@@ -135,10 +135,12 @@ extension Shard {
         // Copy only the task, not the whole `WildcardActivation`. A second reference to the activation's list of topics
         // would make Swift copy that list at the next change (copy-on-write).
         guard let task = topicWork[activationOf: connection]?.task else { return nil }
+        let cost = sessions[sessionIndex].wildcards.costPerTopic
         if topicWork[activationOf: connection]!.isGathering {
             let portion = topics.names.matching(
-                task.filter, after: topicWork[activationOf: connection]!.last, limit: topicWork.left)
-            topicWork.spend(portion.count)
+                task.filter, after: topicWork[activationOf: connection]!.last,
+                limit: topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
             for topic in advanceToHeads(portion.names, sessionIndex, &turn) {
                 gather(topic, task, sessionIndex, &turn)
             }
@@ -151,7 +153,7 @@ extension Shard {
                 topicWork[activationOf: connection] = nil
                 return nil
             }
-            topicWork.spend(1)
+            topicWork.spend(1, costing: cost)
             release(topic, task, sessionIndex, &turn)
         }
         return .continueActivation
@@ -219,19 +221,20 @@ extension Shard {
         _ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         var leaving = leaving
+        let cost = sessions[sessionIndex].wildcards.costPerTopic
         let isDone: Bool
         switch leaving.topics {
         case .matching(let filter, let last):
-            let portion = topics.names.matching(filter, after: last, limit: topicWork.left)
-            topicWork.spend(portion.count)
+            let portion = topics.names.matching(filter, after: last, limit: topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
             for topic in portion.names.compactMap({ topics.index(of: $0) }) {
                 refresh(sessionIndex, topic, &turn)
             }
             leaving.topics = .matching(filter, after: portion.last)
             isDone = portion.last == nil
         case .among(let followed, let filters):
-            let portion = followed.prefix(topicWork.left)
-            topicWork.spend(portion.count)
+            let portion = followed.prefix(topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
             for topic in portion {
                 guard let name = topics[ifKnown: topic]?.name, filters.hasMatch(for: name) else { continue }
                 refresh(sessionIndex, topic, &turn)
@@ -262,8 +265,9 @@ extension Shard {
             return check.followed.isEmpty ? nil : .checkAccess(check)
         }
         guard !topicWork.isExhausted else { return .checkAccess(check) }
-        let names = topics.names.matching(nil, after: check.last, limit: topicWork.left)
-        topicWork.spend(names.count)
+        let cost = sessions[sessionIndex].wildcards.costPerTopic
+        let names = topics.names.matching(nil, after: check.last, limit: topicWork.topicsLeft(costing: cost))
+        topicWork.spend(names.count, costing: cost)
         for name in names.names {
             guard let topic = topics.index(of: name), sessions[sessionIndex].feeds[topic] == nil else { continue }
             let filters = sessions[sessionIndex].wildcards.matching(name)

@@ -86,6 +86,13 @@ struct TopicWork {
     /// Subtracts `count` topics from the work limit for this iteration of the event loop.
     mutating func spend(_ count: Int) { left -= count }
 
+    /// How many more topics can be processed in this iteration of the event loop, if each counts as `cost` topics.
+    /// Rounds up, so that every job makes progress.
+    func topicsLeft(costing cost: Int) -> Int { (left + cost - 1) / cost }
+
+    /// Like ``spend(_:)``, for topics that each count as `cost` topics.
+    mutating func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
+
     /// Adds a job to the end of its session's queue.
     mutating func append(_ job: Job, of connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
