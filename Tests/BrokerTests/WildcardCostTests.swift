@@ -80,4 +80,32 @@ struct WildcardCostTests {
         subscribe([filter("b/+")], from: client, on: bench)
         #expect(bench.lists.count == 100 && bench.mostChangesOfLists <= 20)
     }
+
+    @Test("is limited by the levels of the deep shapes on all connections of a user")
+    func deepShapes() {
+        let bench = Bench()
+        // Each filter has 128 levels, so 16 shapes fill the quota.
+        let deep = shapes(0..<17, tail: String(repeating: "/", count: 121) + "+")
+        let (first, second) = (bench.open(0), bench.open(1))
+        #expect(subscribe(Array(deep[..<16]), from: first, on: bench).isEmpty)
+        #expect(subscribe([deep[16]], from: second, on: bench).first?.contains("use fewer levels") == true)
+        #expect(subscribe([deep[0], filter("+/b/#")], from: second, on: bench).isEmpty)
+        let other = bench.open(2, Principal(user: "bob", roles: ["user"]))
+        #expect(subscribe([deep[16]], from: other, on: bench).isEmpty)
+        bench.close(first)
+        #expect(subscribe([deep[16]], from: second, on: bench).isEmpty)
+    }
+
+    @Test("is limited by the number of a user's connections that have many shapes")
+    func extraShapes() {
+        let bench = Bench()
+        // Each connection has 32 shapes more than are free, so 32 connections fill the quota.
+        let clients = (0..<32).map { (index: UInt32) in bench.open(index) }
+        for client in clients { #expect(subscribe(shapes(0..<48), from: client, on: bench).isEmpty) }
+        let late = bench.open(32)
+        #expect(subscribe(shapes(0..<16), from: late, on: bench).isEmpty)
+        #expect(subscribe(shapes(16..<17), from: late, on: bench).first?.contains("too many of") == true)
+        bench.close(clients[0])
+        #expect(subscribe(shapes(16..<17), from: late, on: bench).isEmpty)
+    }
 }

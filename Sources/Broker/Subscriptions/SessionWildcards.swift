@@ -20,6 +20,8 @@ struct SessionWildcards {
     private var shapes: [String: Int] = [:]
     /// The total number of levels of the different shapes.
     private var levelCount = 0
+    /// The user whose quota the filters count towards: the session's user when it added the first of them.
+    private var owner = ""
 
     var isEmpty: Bool { shapes.isEmpty }
 
@@ -29,6 +31,18 @@ struct SessionWildcards {
     /// Whether a filter can be added without exceeding ``shapeLimit``.
     func hasRoom(for filter: TopicFilter) -> Bool {
         shapes.count < Self.shapeLimit || shapes[Self.shape(of: filter)] != nil
+    }
+
+    /// Why the session of `user` cannot add a filter; nil if it can.
+    func refusal(of filter: TopicFilter, for user: String, _ quotas: WildcardQuotas) -> Refusal? {
+        let shape = Self.shape(of: filter)
+        guard shapes[shape] == nil else { return nil }
+        guard shapes.count < Self.shapeLimit else {
+            return .invalidMessage(
+                "this connection's filters already have \(Self.shapeLimit) different arrangements of "
+                    + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
+        }
+        return quotas.refusal(of: shape, besides: shapes.count, for: isEmpty ? user : owner)
     }
 
     /// Whether any filter matches a topic.
@@ -56,6 +70,21 @@ struct SessionWildcards {
         let shape = Self.shape(of: filter)
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
         if shapes[shape] == nil { levelCount -= Self.levels(in: shape) }
+    }
+
+    /// Adds a filter, and charges it to the quota of `user` if its shape is new.
+    mutating func insert(_ filter: TopicFilter, for user: String, _ quotas: inout WildcardQuotas) {
+        if isEmpty { owner = user }
+        let others = shapes.count
+        insert(filter)
+        if shapes.count > others { quotas.insert(Self.shape(of: filter), besides: others, for: owner) }
+    }
+
+    /// Removes a filter, and returns its shape to the quota if no other filter has that shape.
+    mutating func remove(_ filter: TopicFilter, _ quotas: inout WildcardQuotas) {
+        let before = shapes.count
+        remove(filter)
+        if shapes.count < before { quotas.remove(Self.shape(of: filter), besides: shapes.count, for: owner) }
     }
 
     static func levels(in shape: String) -> Int { 1 + shape.utf8.count(where: { $0 == UInt8(ascii: "/") }) }

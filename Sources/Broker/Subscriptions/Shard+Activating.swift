@@ -96,10 +96,11 @@ extension Shard {
 
     /// Returns the reason why a connection cannot have another subscription; nil if it can.
     func limitRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
-        if task.filter.exact == nil, !sessions[sessionIndex].wildcards.hasRoom(for: task.filter) {
-            return .invalidMessage(
-                "this connection's filters already have \(SessionWildcards.shapeLimit) different arrangements of "
-                    + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
+        if task.filter.exact == nil {
+            let (user, quotas) = (sessions[sessionIndex].principal.user, self.subscriptions.quotas)
+            if let refusal = sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
+                return refusal
+            }
         }
         let address = sessions[sessionIndex].address
         if let refusal = presence.refusal(of: task.channel.occupancy, for: task.filter, from: address) {

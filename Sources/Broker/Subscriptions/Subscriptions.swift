@@ -10,6 +10,7 @@ package struct Subscriptions {
     package private(set) var count = 0
     /// The connections that have subscribed to each wildcard, in the order of subscribing.
     private var wildcards = FilterTree<ConnectionList>()
+    private(set) var quotas = WildcardQuotas()
     /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
     private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
@@ -44,7 +45,10 @@ package struct Subscriptions {
             return replaced
         }
         insert(task.filter, of: task.connection)
-        if task.filter.exact == nil { sessions[sessionIndex].wildcards.insert(task.filter) }
+        if task.filter.exact == nil {
+            let user = sessions[sessionIndex].principal.user
+            sessions[sessionIndex].wildcards.insert(task.filter, for: user, &quotas)
+        }
         return nil
     }
 
@@ -57,7 +61,7 @@ package struct Subscriptions {
         remove(filter, of: sessions[sessionIndex].connection)
         sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
         sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
-        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter) }
+        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter, &quotas) }
         return removed
     }
 
