@@ -90,6 +90,21 @@ def test_a_live_query_has_limits_for_rows_and_memory(guarded, sql, words):
     assert guarded.process.poll() is None
 
 
+def test_open_cursors_count_towards_the_memory_of_a_query(guarded):
+    def query(*widths):
+        """Each level of subqueries multiplies the number of cursors that SQLite keeps open."""
+        sql = "WITH c0 AS NOT MATERIALIZED (SELECT _offset x FROM large)"
+        for level, width in enumerate(widths):
+            total = " + ".join([f"(SELECT x FROM c{level})"] * width)
+            sql += f", c{level + 1} AS NOT MATERIALIZED (SELECT {total} x)"
+        return ask(guarded, f"{sql} SELECT x FROM c{len(widths)}")
+
+    publish(guarded, "large", ["x" * 1_000_000])
+    assert "more memory than allowed" in query(8, 8, 2)[-1]
+    for _ in range(5):
+        assert query(4, 4)[1] == [[16]]
+
+
 @pytest.mark.parametrize(
     "sql, words",
     [

@@ -10,10 +10,14 @@ final class TopicCursor {
     private(set) var row: MessageRow?
     private(set) var number: Int64 = 0
     private var parsed: JSONView??
+    /// The most memory that this cursor has held, in bytes. It counts towards the query's limit.
+    private var reserved = 0
 
     init(_ table: TopicTable) {
         self.table = table
     }
+
+    deinit { table.releaseCursorMemory(reserved) }
 
     /// Starts a scan of the whole topic, or of a time range.
     func scan(from: WallTime?, until: WallTime?) throws(QueryStop) {
@@ -31,6 +35,7 @@ final class TopicCursor {
         number = 0
         rowIndex = index.first(value.hash)
         readIndexedRow()
+        try reserveMemory()
     }
 
     func advance() throws(QueryStop) {
@@ -42,6 +47,16 @@ final class TopicCursor {
             parsed = nil
             row = try topicScan?.next()
         }
+        try reserveMemory()
+    }
+
+    /// Charges the query for the cursor's buffers. A short statement with nested subqueries can make SQLite keep
+    /// thousands of cursors open.
+    private func reserveMemory() throws(QueryStop) {
+        let size = (topicScan?.memorySize ?? 0) + (row?.payload.count ?? 0)
+        guard size > reserved else { return }
+        try table.reserveCursorMemory(size - reserved)
+        reserved = size
     }
 
     private func readIndexedRow() {

@@ -34,6 +34,9 @@ struct TopicScan {
     /// The cursor after the current page.
     var cursor: Cursor { page.cursor }
 
+    /// The approximate memory that the scan holds, in bytes.
+    var memorySize: Int { reader.memorySize + page.locations.count * MemoryLayout<MessageLocation>.stride }
+
     /// Returns the next message; nil at the end.
     mutating func next() throws(QueryStop) -> MessageRow? {
         while true {

@@ -106,6 +106,16 @@ final class TopicTable {
         lookupBytes += bytes
     }
 
+    /// Reserves memory for a cursor on this table. The cursor must return it with ``releaseCursorMemory(_:)``.
+    func reserveCursorMemory(_ bytes: Int) throws(QueryStop) {
+        guard memory.reserve(bytes) else {
+            try guardian.check()
+            throw .refusal(.queryWrong(settings.memorySentence))
+        }
+    }
+
+    func releaseCursorMemory(_ bytes: Int) { memory.release(bytes) }
+
     /// Whether there are messages up to `sequence` that the query has not read.
     func hasNewMessages(through sequence: UInt64) throws(QueryStop) -> Bool {
         let kept = through

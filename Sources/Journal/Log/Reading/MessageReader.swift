@@ -10,6 +10,9 @@ package struct MessageReader {
     /// How many bytes are read from disk at once.
     static let windowSize = 128 << 10
 
+    /// The memory that the reader holds, in bytes.
+    package var memorySize: Int { window.capacity }
+
     package init(storage: any Storage) {
         self.storage = storage
     }
