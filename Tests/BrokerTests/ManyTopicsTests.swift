@@ -33,6 +33,22 @@ struct ManyTopicsTests {
 
     private func events() -> [String] { bench.lines(client).filter { $0.hasPrefix("event") } }
 
+    @Test("answers only some wildcard subscriptions of a client that does not read, and the others when it reads")
+    func unreadReplies() {
+        func replies() -> Int { bench.lines(client).count { $0.hasPrefix("subscribed") } }
+        bench.congest(client)
+        bench.send(.subscribe(Command.Subscribe(filters: Array(repeating: filter("a/#"), count: 200))), from: client)
+        bench.settle()
+        let first = replies()
+        #expect(first == 4_096 / Self.count + 1)
+        bench.run { $0.setAccess(.standard, into: &$1) }
+        bench.settle()
+        #expect(replies() == 0)
+        bench.drain(client)
+        bench.settle()
+        #expect(replies() == 200 - first)
+    }
+
     @Test("looks at no more topics in a turn than it may, whether they are followed, left or forbidden")
     func bound() {
         for wildcard in ["a/#", "#", "+/+"] {

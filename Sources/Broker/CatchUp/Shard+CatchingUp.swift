@@ -36,6 +36,7 @@ extension Shard {
         if let consumer = consumers[connection] { serve(consumer, &turn) }
         for topic in sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
         startReads(sessionIndex, &turn)
+        resumeTopicWork(of: connection, &turn)
         queries.drained(connection, &turn)
         monitoring.traces.drained(connection, &turn)
     }

@@ -53,6 +53,19 @@ extension Shard {
         }
     }
 
+    private func startsWildcard(_ job: TopicWork.Job) -> Bool {
+        switch job {
+        case .start, .activate: !isForNamedTopics(job)
+        case .continueActivation, .unsubscribe, .leave, .checkAccess: false
+        }
+    }
+
+    /// Continues the jobs that waited because a session was congested.
+    func resumeTopicWork(of connection: ConnectionID, _ turn: inout Turn) {
+        topicWork.drained(connection)
+        scheduleTopicWork(&turn)
+    }
+
     private func scheduleTopicWork(_ turn: inout Turn) {
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: .zero) }
     }
@@ -62,6 +75,9 @@ extension Shard {
     ) {
         var rest: TopicWork.Job? = job
         while let job = rest, let sessionIndex = sessions.index(of: connection) {
+            if topicWork.hasTooManyUnreadTopics(connection), startsWildcard(job) {
+                return topicWork.suspend(job, of: connection)
+            }
             rest = perform(job, sessionIndex, &turn)
             if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
         }
@@ -196,6 +212,7 @@ extension Shard {
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
         sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
+        if sessions[sessionIndex].isCongested { topicWork.countUnreadTopics(cursors.count, of: connection) }
         presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
     }
 

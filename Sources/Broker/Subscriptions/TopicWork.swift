@@ -9,6 +9,10 @@ struct TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
+    /// How many topics the replies to a congested session may list in total. Its further wildcard subscriptions wait
+    /// until the client has read these replies.
+    static let unreadTopicLimit = 4_096
+
     enum Job {
         /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
         /// the job has already processed.
@@ -57,6 +61,10 @@ struct TopicWork {
     /// dictionary, so that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
+    /// For each congested session, how many topics were listed in the replies that it got while congested.
+    private var unreadTopics: [ConnectionID: Int] = [:]
+    /// The sessions whose jobs wait until the client reads. They are not in `turns`.
+    private var suspended: Set<ConnectionID> = []
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
 
@@ -78,7 +86,7 @@ struct TopicWork {
 
     /// Whether the caller must schedule another round of jobs, in a later iteration of the event loop.
     mutating func needsTurn() -> Bool {
-        guard !isScheduled, isExhausted || !jobs.isEmpty else { return false }
+        guard !isScheduled, isExhausted || !turns.isEmpty else { return false }
         isScheduled = true
         return true
     }
@@ -105,7 +113,7 @@ struct TopicWork {
     /// This job goes to the front of the queue, so that a client cannot delay a revocation by sending many requests.
     /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
     mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
-        if jobs[connection] == nil { turns.append(connection) }
+        if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         // The new check replaces one that is still waiting, so that checks do not accumulate.
         if case .checkAccess(let check)? = jobs[connection]?.first, !check.offersTopics {
             _ = jobs[connection]!.popFirst()
@@ -137,6 +145,32 @@ struct TopicWork {
     mutating func forget(_ connection: ConnectionID) {
         jobs[connection] = nil
         activations[connection] = nil
+        unreadTopics[connection] = nil
+        suspended.remove(connection)
+    }
+
+    // MARK: Backpressure
+
+    /// Called when a congested session gets a reply that lists `count` topics.
+    mutating func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
+        unreadTopics[connection, default: 0] += count
+    }
+
+    /// Whether the session must read its replies before it can start another wildcard subscription.
+    func hasTooManyUnreadTopics(_ connection: ConnectionID) -> Bool {
+        unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
+    }
+
+    /// Puts a job back at the front of its session's queue, and stops serving the session until it is drained.
+    mutating func suspend(_ job: Job, of connection: ConnectionID) {
+        jobs[connection, default: Deque()].prepend(job)
+        suspended.insert(connection)
+    }
+
+    /// Called when a session is no longer congested.
+    mutating func drained(_ connection: ConnectionID) {
+        unreadTopics[connection] = nil
+        if suspended.remove(connection) != nil { turns.append(connection) }
     }
 
     // MARK: Wildcard activations
