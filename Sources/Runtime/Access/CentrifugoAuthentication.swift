@@ -18,9 +18,9 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // This node has no authentication, so it cannot verify the token. If anonymous clients are admins anyway, a
-            // forged token gives no extra rights. In that case, use the token's claims unverified, so that an existing
-            // Centrifugo application runs unchanged.
+            // No authentication is configured on this node, so the token cannot be verified. If anonymous clients are
+            // admins, trust the token's claims anyway: a forged token gives no extra rights. This lets an existing
+            // Centrifugo application run unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }
@@ -39,8 +39,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // A token that was verified with the node's own keys is a Roost token. Its claim `topics` must then limit
-            // the topics that the client may use.
+            // If no keys are configured for Centrifugo connection tokens, the node verified this token with its own
+            // keys. It is therefore a Roost token, and its `topics` claim must limit which topics the client may use.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

@@ -5,7 +5,7 @@ import Model
 package struct Credentials: Sendable, Equatable {
     /// The token from `Authorization: Bearer` or `?token=`.
     package var token: String?
-    /// The token from the cookie. Browsers send the cookie even if a page of another website makes the request.
+    /// The `Origin` header: the origin of the web page that makes the request.
     package var cookie: String?
     /// The `Origin` header: the page that makes the request.
     package var origin: String?
@@ -23,7 +23,7 @@ package struct Credentials: Sendable, Equatable {
 /// Authenticates requests. All endpoints of a node use the same rules.
 package struct Authentication: Sendable {
     package let verifier: TokenVerifier
-    /// Creates login tokens; nil if there is no secret.
+    /// Creates the tokens that users get when they log in; nil if the node has no secret to sign them with.
     package let minter: TokenMinter?
     package let users: UserFile
     /// The role of clients without credentials; nil if they are refused.
@@ -49,9 +49,8 @@ package struct Authentication: Sendable {
         anonymous = anonymousRole.map { Principal(user: "", roles: [$0]) }
     }
 
-    /// Whether the node ignores tokens and treats all clients as anonymous. It does so if no authentication is
-    /// configured. The tokens are ignored rather than refused, because many clients send a token even to a server that
-    /// needs none.
+    /// Whether the node ignores tokens and treats all clients as anonymous. This is the case if no authentication is
+    /// configured. Refusing the tokens would lock out the many clients that send one even if the server needs none.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
     /// Authenticates a token that a client sends after the connection was opened.
@@ -66,9 +65,9 @@ package struct Authentication: Sendable {
 
     /// Authenticates a request.
     ///
-    /// Cookies and anonymous access are accepted only from pages of an allowed origin. Otherwise, any website could
-    /// make a visitor's browser send requests to a broker in the visitor's private network. Anonymous requests also
-    /// need a known `Host`, see ``HostNames``.
+    /// A web page may use the cookie or anonymous access only if the page's origin is allowed. Otherwise, any website
+    /// could make a visitor's browser send requests to a broker in the visitor's private network. Anonymous requests
+    /// also need a known `Host`, see ``HostNames``.
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
         let isAllowed = allows(origin: credentials.origin, host: credentials.host)
@@ -95,7 +94,7 @@ package struct Authentication: Sendable {
     ///
     /// - The host name is known.
     /// - The request comes from a page of an allowed origin.
-    /// - The client is not a browser, and the host name has no dot.
+    /// - The request has no `Origin` header (the client is not a web page), and the host name has no dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }
         guard let origin else { return HostNames.isLocalName(host) }
@@ -103,7 +102,8 @@ package struct Authentication: Sendable {
     }
 
     /// Whether pages from this origin may send requests without a token. An origin is allowed if it is configured,
-    /// matches the `Host` header, or is a loopback address. Non-browser clients send no origin and are allowed.
+    /// matches the `Host` header, or is a loopback address. Requests without an origin are allowed too, because
+    /// non-browser clients send none.
     package func allows(origin: String?, host: String?) -> Bool {
         guard let origin else { return true }
         if origins.contains(origin) || origins.contains("*") { return true }
@@ -112,7 +112,8 @@ package struct Authentication: Sendable {
         return host?.lowercased() == authority.lowercased() || isLoopback(authority)
     }
 
-    /// Accepts only IP addresses and `localhost`: a name such as `127.0.0.1.example` can resolve to any address.
+    /// Whether the host is `localhost` or a loopback IP address. Other names do not count, because even a name such as
+    /// `127.0.0.1.example` can resolve to any address.
     private func isLoopback(_ authority: String) -> Bool {
         guard let host = (HostPort(authority) ?? HostPort(authority + ":0"))?.host else { return false }
         if host == "localhost" || host == "::1" { return true }

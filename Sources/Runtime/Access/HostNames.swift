@@ -43,7 +43,8 @@ package struct HostNames: Sendable {
         }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
-            // If anything other than a port follows the bracket, the text is not a valid host and matches no name.
+            // Only a port may follow the closing bracket of an IPv6 address. Otherwise the text is not a valid host:
+            // return it with its brackets, so that it matches no known name.
             guard port.isEmpty || port.hasPrefix(":") else { return String(host) }
             host = host[..<end].dropFirst()
         } else if let colon = host.firstIndex(of: ":"), colon == host.lastIndex(of: ":") {
@@ -52,8 +53,8 @@ package struct HostNames: Sendable {
         return String(host.hasSuffix(".") ? host.dropLast() : host)
     }
 
-    /// Extracts the host from `HOST` or `HOST:PORT` if the host needs no normalization. This fast path covers nearly
-    /// all requests. Returns nil for anything else.
+    /// A fast path for nearly all requests: extracts the host from `HOST` or `HOST:PORT`. Returns nil if the text has
+    /// another form, or if the host needs normalization, such as conversion to lower case.
     private static func plainHost(of authority: String) -> String? {
         func isDigit(_ byte: UInt8) -> Bool { ("0"..."9").contains(Unicode.Scalar(byte)) }
         func isPlain(_ byte: UInt8) -> Bool {

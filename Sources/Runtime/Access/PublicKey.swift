@@ -4,7 +4,7 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// The kind of the key, as a ``TokenAlgorithm/family``.
+    /// The kind of key, named by its ``TokenAlgorithm/family``. For example, every RSA key has `rs256`.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 
@@ -16,7 +16,7 @@ final class PublicKey: @unchecked Sendable {
         self.init(Self.read(pem: Array(pem.utf8)))
     }
 
-    /// Takes ownership of a key. If tokens cannot use its algorithm, frees the key and returns nil.
+    /// Takes ownership of an OpenSSL key. If the key is not supported for tokens, frees it and returns nil.
     private init?(_ key: OpaquePointer?) {
         guard let key, let algorithm = Self.algorithm(of: key) else {
             ERR_clear_error()
@@ -27,7 +27,7 @@ final class PublicKey: @unchecked Sendable {
         self.algorithm = algorithm
     }
 
-    /// Parses a JSON Web Key (RFC 7517, RFC 8037). Nil if it is invalid or for another algorithm.
+    /// Parses a JSON Web Key (RFC 7517, RFC 8037). Returns nil if the key is invalid or does not match `algorithm`.
     convenience init?(jwk: JSONView, algorithm: TokenAlgorithm) {
         func bytes(_ name: String) -> [UInt8]? { jwk[name]?.string.flatMap { base64URLDecode($0.utf8) } }
         let made: OpaquePointer?
@@ -51,7 +51,8 @@ final class PublicKey: @unchecked Sendable {
 
     deinit { EVP_PKEY_free(key) }
 
-    /// Whether the signature, encoded as in a token, is valid for the message.
+    /// Whether `signature` is valid for `message`. The signature must be in the format that tokens use (for ECDSA, this
+    /// is not DER).
     func verifies(_ signature: [UInt8], of message: [UInt8], using algorithm: TokenAlgorithm) -> Bool {
         var encoded: [UInt8]? = signature
         if let curve = algorithm.curve { encoded = Self.der(signature, size: curve.bytes) }
@@ -73,7 +74,8 @@ final class PublicKey: @unchecked Sendable {
             guard let source = BIO_new_mem_buf(text.baseAddress, Int32(clamping: text.count)) else { return nil }
             defer { BIO_free(source) }
             var key: OpaquePointer?
-            // The decoder keeps this pointer, and writes the key to it when it reads the text.
+            // The decoder stores the pointer `key`. Later, `OSSL_DECODER_from_bio` writes the decoded key through that
+            // pointer.
             return withUnsafeMutablePointer(to: &key) { key in
                 let decoder = OSSL_DECODER_CTX_new_for_pkey(key, "PEM", nil, nil, publicParts, nil, nil)
                 defer { OSSL_DECODER_CTX_free(decoder) }
@@ -82,7 +84,7 @@ final class PublicKey: @unchecked Sendable {
         }
     }
 
-    /// The algorithm of a key; nil for other curves, short RSA keys and other key types.
+    /// The algorithm of a key. Returns nil if the key's type or curve is unsupported, or if an RSA key is too short.
     private static func algorithm(of key: OpaquePointer) -> TokenAlgorithm? {
         if EVP_PKEY_is_a(key, "ED25519") == 1 { return .edDSA }
         if EVP_PKEY_is_a(key, "RSA") == 1 { return EVP_PKEY_get_bits(key) >= minimumBits ? .rs256 : nil }
@@ -115,7 +117,8 @@ final class PublicKey: @unchecked Sendable {
         }
     }
 
-    /// A C string with a stable address: OpenSSL's builder keeps pointers to names and values until the key is created.
+    /// Returns a C string whose address stays valid. OpenSSL's parameter builder needs this, because it keeps pointers
+    /// to names and values until the key is created.
     private static func text(_ text: StaticString) -> UnsafePointer<CChar> {
         UnsafeRawPointer(text.utf8Start).assumingMemoryBound(to: CChar.self)
     }
@@ -135,7 +138,8 @@ final class PublicKey: @unchecked Sendable {
         return key
     }
 
-    /// Converts an ECDSA signature to DER for OpenSSL. In a token, it is two numbers of `size` bytes (RFC 7518 §3.4).
+    /// Converts an ECDSA signature from the token format to DER, which OpenSSL expects. The token format is two numbers
+    /// of `size` bytes each (RFC 7518 §3.4).
     private static func der(_ signature: [UInt8], size: Int) -> [UInt8]? {
         guard signature.count == 2 * size, let pair = ECDSA_SIG_new() else { return nil }
         defer { ECDSA_SIG_free(pair) }

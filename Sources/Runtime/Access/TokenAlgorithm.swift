@@ -2,7 +2,7 @@ import COpenSSL
 
 /// The supported signature algorithms of tokens. All others, including `none`, are refused.
 package enum TokenAlgorithm: String, CaseIterable, Sendable {
-    /// HMAC with a shared secret. The number is the size of the SHA-2 hash.
+    /// HMAC with a shared secret. The number in the name is the size of the SHA-2 hash in bits.
     case hs256 = "HS256"
     case hs384 = "HS384"
     case hs512 = "HS512"
@@ -27,8 +27,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// One representative for all algorithms that use the same kind of key: HS256 for all HMAC algorithms, and RS256
-    /// for all RSA algorithms. Every other algorithm represents itself.
+    /// The algorithm that stands for this algorithm's kind of key: HS256 for all HMAC algorithms, and RS256 for all RSA
+    /// algorithms. For any other algorithm, the result is the algorithm itself.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256
@@ -37,7 +37,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// The curve's names in a JSON Web Key and in OpenSSL, and the size of a coordinate; nil except for ECDSA.
+    /// The elliptic curve of an ECDSA algorithm; nil for other algorithms. `name` is the curve's name in a JSON Web
+    /// Key, `group` is its name in OpenSSL, and `bytes` is the size of a coordinate.
     var curve: (name: String, group: StaticString, bytes: Int)? {
         switch self {
         case .es256: return (name: "P-256", group: "prime256v1", bytes: 32)

@@ -19,8 +19,8 @@ struct TokenClaims {
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
-        // A token with `channel` is a Centrifugo subscription token. It grants access to only one channel, so it must
-        // not get the default role.
+        // A token with the claim `channel` is a Centrifugo subscription token, which grants access to only one channel.
+        // Refuse it if it has no `roles`, because it would otherwise get the default role.
         if fields[3] == nil, fields[8] != nil {
             throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
         }

@@ -7,7 +7,7 @@ package struct TokenKey: Sendable {
     /// The minimum length of a shared secret in bytes (RFC 7518 §3.2).
     package static let minimumSecretBytes = 32
 
-    /// The key's `kid`; nil for a key that is used for tokens without `kid`.
+    /// The key's id (`kid`); nil if the key has none. A key without an id verifies the tokens that have no `kid`.
     package let identifier: String?
     private let material: Material
     /// The `alg` of a key from a JSON Web Key Set; nil for other keys.
@@ -28,8 +28,8 @@ package struct TokenKey: Sendable {
         }
     }
 
-    /// Whether the key may be used with an algorithm. Secrets and RSA keys allow all hash sizes, unless the key
-    /// declares an `alg`.
+    /// Whether the key may be used with an algorithm. A key that declares an `alg` allows only that algorithm.
+    /// Otherwise, a secret allows every HMAC algorithm, and an RSA key allows every RSA algorithm.
     func allows(_ other: TokenAlgorithm) -> Bool { algorithm == (declared == nil ? other.family : other) }
 
     /// Reads a shared secret from a file. Trailing whitespace is ignored.
@@ -91,7 +91,7 @@ package struct TokenKey: Sendable {
 
     /// Whether a signature is valid for the message.
     ///
-    /// - Parameter named: the algorithm that the token names; nil for the key's default.
+    /// - Parameter named: the algorithm from the token's header. Pass nil to use the key's default algorithm.
     package func verifies(_ signature: [UInt8], of message: [UInt8], using named: TokenAlgorithm? = nil) -> Bool {
         let used = named ?? algorithm
         guard allows(used) else { return false }

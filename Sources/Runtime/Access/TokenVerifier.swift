@@ -4,8 +4,8 @@ import Model
 
 /// Verifies JSON Web Tokens (RFC 7519).
 ///
-/// The key determines the verification method. A token's header can choose only the size of the hash, and a token that
-/// names another method is refused (RFC 8725 §3.1).
+/// The node's key, not the token, determines the signature method, such as HMAC or RSA. A token's header can choose
+/// only the size of the hash. If the header names a different method, the token is refused (RFC 8725 §3.1).
 package struct TokenVerifier: Sendable {
     /// The maximum length of a token: 16 KiB.
     package static let maximumBytes = 16_384
@@ -25,7 +25,7 @@ package struct TokenVerifier: Sendable {
     /// Whether there are keys to verify tokens with.
     package var canVerify: Bool { !keys.isEmpty }
 
-    /// Verifies a token at the time `wall`. A refusal never contains any part of the token.
+    /// Verifies a token at the time `wall`. If the token is refused, the error never quotes any part of it.
     package func verify(_ token: String, at wall: WallTime) -> Result<Principal, Refusal> {
         do throws(Refusal) {
             return .success(try principal(token, at: wall))
@@ -68,7 +68,8 @@ package struct TokenVerifier: Sendable {
         return claims
     }
 
-    /// Finds the key by `kid` and `alg` together, so that a key is never used with another algorithm.
+    /// Finds the key that matches both the `kid` and the `alg` in a token's header, so that a key is never used with
+    /// the wrong algorithm.
     private func key(for head: [UInt8]) throws(Refusal) -> (TokenKey, TokenAlgorithm) {
         let fields: [JSONView?]
         do {
@@ -89,8 +90,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // No key has the token's `kid`. If any key for this algorithm has a `kid` of its own, refuse the token.
-            // Otherwise, ignore the token's `kid` and continue.
+            // No key matches the token's `kid`. If none of the keys for this algorithm has an id, ignore the `kid` and
+            // continue. Otherwise, refuse the token.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

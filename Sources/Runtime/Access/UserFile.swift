@@ -62,7 +62,8 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Replaces the users file atomically, and keeps its owner and mode. Only the owner can read a new file.
+    /// Writes the users file atomically. An existing file keeps its owner and mode. If the file did not exist, it is
+    /// created so that only its owner can read it.
     package func write(path: String) throws(AccessFileError) {
         let lines = users.values.sorted { $0.name < $1.name }.map { user in
             "\(user.name):\(user.password):\(user.roles.joined(separator: ",")):\(user.groups.joined(separator: ","))"

@@ -3,7 +3,7 @@ import Dialects
 import JSON
 import Model
 
-/// An action with its user and the client's address.
+/// An entry of the audit log: an action, the user who performed it, and the client's address.
 package struct AuditEntry: Sendable, Equatable {
     package let action: AuditedAction
     /// The user who acted. Empty for anonymous clients, and for actions of the node itself.

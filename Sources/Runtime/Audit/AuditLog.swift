@@ -10,7 +10,7 @@ import Synchronization
 package final class AuditLog: Sendable {
     /// Entries are kept for 90 days, up to a total of 256 MiB. That size is enough for about 800,000 actions.
     static let retention = Retention(bytes: 256 << 20, seconds: 90 * 86_400)
-    /// The owner and publisher of the topic. No user can have this name.
+    /// The user name that owns `$audit` and publishes its entries. No real user can have this name.
     private static let publisher = "$audit"
 
     private let ledger: SharedLedger
@@ -23,8 +23,8 @@ package final class AuditLog: Sendable {
     /// Copies of the first audit entries, kept in case they must be written again.
     ///
     /// A node that has just started may not know yet that the cluster has deleted `$audit`. The node creates the topic
-    /// and writes entries to it. When the node later learns of the deletion, it deletes the topic, and those entries
-    /// are lost.
+    /// and writes entries to it. When the node later learns of the deletion, it deletes its own `$audit` too. Without
+    /// the copies, those entries would be lost.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -54,8 +54,9 @@ package final class AuditLog: Sendable {
 
     /// Does the periodic work of the audit log. Call it once per second.
     ///
-    /// If a user has caused more entries than the quota allows, the extra actions were only counted. This method writes
-    /// those counts when they are due. It also writes lost entries again (see `EarlyEntries`).
+    /// Actions that exceed a user's audit quota get no entries of their own, and are only counted. This method writes
+    /// those counts to `$audit` when they are due. It also rewrites entries that were lost when `$audit` was deleted
+    /// (see `EarlyEntries`).
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
@@ -86,8 +87,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // A reader needs permission from both the topic and a role. Let the topic allow everybody to read, so
-                // that only the user's roles decide.
+                // To read a topic, a user needs both the topic's permission mask and a role to allow it. Let the mask
+                // allow everybody to read, so that only the roles decide.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))

@@ -3,7 +3,7 @@ import Glibc
 import Journal
 import Model
 
-/// A directory with a backup: the files of the log at one moment, and `backup.json`, which is written last.
+/// A directory that holds a backup: a snapshot of the log's files, plus `backup.json`, which is written last.
 package struct BackupDirectory: Sendable {
     /// The file that lists the backup's content. Without it, the backup is incomplete.
     package static let manifest = "backup.json"
@@ -27,7 +27,7 @@ package struct BackupDirectory: Sendable {
         }
     }
 
-    /// Appends to a file of the backup, and creates it if necessary.
+    /// Appends bytes to a file in the backup. Creates the file if it does not exist.
     package func append(_ bytes: [UInt8], to name: String, in storage: DirectoryStorage) throws(StorageError) {
         do { try storage.create(name) } catch StorageError.exists {}
         try storage.append(bytes, to: name)
@@ -71,8 +71,8 @@ package struct BackupDirectory: Sendable {
 
     /// Copies the backup into a new data directory.
     ///
-    /// - Parameter identity: the node that the directory belongs to; nil for a new node, which chooses an id at its
-    ///   first start.
+    /// - Parameter identity: the node that will use the new directory. Pass nil for a new node, which chooses an id at
+    ///   its first start.
     package func restore(
         _ sizes: [(name: String, size: Int)], into directory: String, as identity: (node: NodeID, epoch: Epoch)?
     ) throws {

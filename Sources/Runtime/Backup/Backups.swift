@@ -16,7 +16,8 @@ package struct BackupDescription: Sendable, Equatable {
     package let listing: BackupListing
 }
 
-/// Manages a node's backups. Only one backup can be active at a time, and its files do not change until it ends.
+/// Manages a node's backups. Only one backup can be active at a time. While a backup is active, its files do not
+/// change.
 package final class Backups: Sendable {
     private let log: LogThread
     private let storage: any Storage
@@ -33,7 +34,7 @@ package final class Backups: Sendable {
         var description: BackupDescription?
     }
 
-    /// If nobody has read a backup for this long, a new backup can replace it: 10 minutes.
+    /// If nobody has read from the active backup for this long (10 minutes), a new backup can replace it.
     static let timeout: Duration = .seconds(600)
     /// The maximum size of one read: 8 MiB.
     static let readLimit = 8 << 20

@@ -2,7 +2,7 @@ import Broker
 import Dialects
 import Model
 
-/// The settings for Centrifugo's clients and server API. Most come from a configuration file of Centrifugo 6.
+/// The settings for Centrifugo's clients and server API. Most are read from a Centrifugo 6 configuration file.
 package struct CentrifugoConfiguration: Sendable {
     private(set) var path: String?
     private(set) var settings = CentrifugoSettings()
@@ -10,8 +10,8 @@ package struct CentrifugoConfiguration: Sendable {
     private(set) var subscriptionTokens = TokenRules()
     /// The key for the server API; nil if the API uses the node's own authentication.
     private(set) var apiKey: String?
-    /// Whether the API always reports errors with an HTTP error status. If false, the API sends errors with the status
-    /// 200, except to requests that explicitly ask for an error status.
+    /// Whether the server API always reports errors with an HTTP error status. If false, an error response has the
+    /// status 200, unless the request has the header `X-Centrifugo-Error-Mode: transport`.
     private(set) var usesErrorStatus = false
 
     /// What makes a token valid.
@@ -43,8 +43,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Excludes the topics of Pusher apps from Centrifugo's namespace permissions. An app with an empty topic prefix is
-    /// skipped, because such an app shares its topics with other clients.
+    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions give no access to them. An app
+    /// with an empty topic prefix is skipped, because it shares its topics with other clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

@@ -1,7 +1,7 @@
 import Yams
 
-/// The values in a configuration file of Centrifugo, by key, such as `client.channel_limit`. Reading a value removes
-/// it.
+/// The values in a Centrifugo configuration file, indexed by keys such as `client.channel_limit`. Reading a value
+/// removes it from this struct, so the keys that remain at the end are the ones that Roost does not use.
 struct CentrifugoFile {
     private let path: String
     private var values: [String: String] = [:]

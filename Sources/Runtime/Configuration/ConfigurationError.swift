@@ -1,4 +1,4 @@
-/// Why a configuration is refused. Every case names the key.
+/// Why a configuration is refused. Each case identifies the key or the file that is wrong.
 package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvertible {
     /// A key that does not exist.
     case unknownKey(String, source: String, nearest: String?)
@@ -8,10 +8,10 @@ package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvert
     case fileUnreadable(path: String, reason: String)
     /// The file is not valid YAML, or not structured as expected.
     case fileInvalid(path: String, reason: String)
-    /// The node would listen on an address that other machines can reach, but the address is not protected:
-    /// authentication or a cluster key is missing.
+    /// The node would listen on an address that other machines can reach, but no authentication or no cluster key is
+    /// configured to protect that address.
     case unprotected(key: String, address: String, missing: String)
-    /// A missing setting that another setting requires.
+    /// A setting is missing, and another setting requires it.
     case missing(key: String, because: String)
 
     package var description: String {

@@ -14,7 +14,8 @@ extension NodeConfiguration {
         do {
             _ = try Authentication.load(self)
             if let security { _ = try NIOSSLContext(security) }
-            // If no file is configured, the node creates a key in its data directory.
+            // Check the cluster key only if a key file is configured. Without one, the node creates a key in its data
+            // directory.
             if !clusterKeyFiles.isEmpty { _ = try ClusterKeyFile.load(self) }
             return nil
         } catch let failure as NodeFailure {

@@ -24,8 +24,8 @@ extension NodeConfiguration {
         package var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package var excess: Duration = .seconds(10)
-        /// Once this many bytes are queued for a connection, the client counts as slow. Live delivery to it then stops,
-        /// and it catches up from the log. Default 256 KiB.
+        /// Once this many bytes are queued for a connection, the client counts as slow. The node then stops live
+        /// delivery to the client, and lets the client catch up from the log. Default 256 KiB.
         package var outboundBytes = 262_144
         /// The maximum size of a request's head in bytes; default 16 KiB.
         package var headBytes = 16_384
@@ -35,9 +35,10 @@ extension NodeConfiguration {
         package var graphQLDepth = 20
         /// The maximum complexity of a GraphQL request, measured in fields; default 20,000.
         package var graphQLComplexity = 20_000
-        /// The timeout for the first request head of a connection, including the TLS handshake; default 10 s.
+        /// How long a new connection may take to finish the TLS handshake and send the head of its first HTTP request;
+        /// default 10 s.
         package var head: Duration = .seconds(10)
-        /// The time limit for authenticating after a client has connected without a token; default 10 s.
+        /// How long a client that connected without a token may take to authenticate; default 10 s.
         package var firstMessage: Duration = .seconds(10)
         /// The interval between pings; default 30 s.
         package var ping: Duration = .seconds(30)

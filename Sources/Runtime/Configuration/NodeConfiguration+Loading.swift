@@ -9,7 +9,8 @@ extension NodeConfiguration {
     /// Loads the configuration of this machine. Flags take precedence over the environment, and the environment over
     /// the file.
     ///
-    /// - Parameter file: nil for ``defaultFile``, which may be missing. A named file must exist.
+    /// - Parameter file: the path of the configuration file, which must exist. If nil, the path comes from
+    ///   `ROOST_CONFIG`. If that variable is not set either, ``defaultFile`` is read if it exists.
     package static func load(
         flags: SettingLayer, file: String?, environment: [String: String] = ProcessInfo.processInfo.environment
     ) throws(ConfigurationError) -> NodeConfiguration {

@@ -14,14 +14,15 @@ extension NodeConfiguration {
         struct Listener {
             let key: SettingKey
             let address: HostPort
-            /// Whether this address is a default rather than configured. If a default port is in use, the node still
-            /// starts.
+            /// Whether this is a default address, as opposed to a configured one. If the node cannot listen on a
+            /// default address, it starts without this listener.
             let isDefault: Bool
 
             var isSecure: Bool { key == .mqttTLSListen }
         }
 
-        /// By default, the standard ports are opened on the hosts of `listen` and `tlsListen`.
+        /// By default, MQTT listens on port 1883 on the host of `listen`. If `tlsListen` is set, MQTT with TLS also
+        /// listens on port 8883 on that host.
         init(_ reader: SettingReader, listen: HostPort, tlsListen: HostPort?) throws(ConfigurationError) {
             let defaults: [(SettingKey, String?, UInt16)] = [
                 (.mqttListen, listen.host, 1883), (.mqttTLSListen, tlsListen?.host, 8883),

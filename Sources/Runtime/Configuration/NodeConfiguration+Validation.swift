@@ -48,10 +48,11 @@ extension NodeConfiguration {
         if !isInsecureAllowed { try requireProtection() }
     }
 
-    /// The maximum number of cluster keys: the current, the previous and the next one.
+    /// The maximum number of cluster keys. Three allows for the current key, the previous key and the next key.
     package static let maximumClusterKeys = 3
 
-    /// Requires authentication and a cluster key for addresses that other machines can reach.
+    /// Throws if other machines could reach an unprotected address. Client addresses need authentication, and the
+    /// gossip and bus addresses need a cluster key.
     private func requireProtection() throws(ConfigurationError) {
         if isOpenToAll {
             let ofMQTT = mqtt.listeners.map { ($0.key, $0.address) }
@@ -68,7 +69,8 @@ extension NodeConfiguration {
         }
     }
 
-    /// The address that is announced to other nodes and to clients.
+    /// Returns the address to announce to other nodes and to clients: `hostPort`, with its host replaced by `advertise`
+    /// if that is set.
     package func advertised(_ hostPort: HostPort) -> HostPort {
         HostPort(host: advertise ?? hostPort.host, port: hostPort.port)
     }

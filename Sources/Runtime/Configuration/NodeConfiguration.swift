@@ -35,9 +35,9 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The replication factor; default 3. It decides how many nodes must store a `replicated` publish before the
-    /// publish is acknowledged: a majority, such as 2 of 3. If the cluster has fewer nodes than the factor, a majority
-    /// of those nodes is enough.
+    /// The replication factor; default 3. A `replicated` publish is acknowledged once a majority of this many nodes has
+    /// stored it, for example 2 of 3. If the cluster has fewer nodes than the factor, a majority of the cluster's nodes
+    /// is enough.
     ///
     /// The factor does not limit the number of copies: every node stores every topic.
     package var replicas: Int
@@ -47,7 +47,7 @@ package struct NodeConfiguration: Sendable {
     package var usersFile: String?
     /// The role of clients without a token; nil if they are refused.
     package var anonymousRole: String?
-    /// The role of tokens without roles; default `user`.
+    /// The role for tokens that have no `roles` claim; default `user`.
     package var tokenRole: String
     /// The origins of the web pages that may authenticate with the cookie, or send requests without a token.
     package var origins: [String]
@@ -65,10 +65,11 @@ package struct NodeConfiguration: Sendable {
     package var loops: Int
     /// When the node stops, it disconnects its clients gradually over this period; default 5 s.
     package var drainWindow: Duration
-    /// How fast the background check for disk damage reads the log's closed segments, in bytes per second; default 4
-    /// MiB. 0 disables the check.
+    /// The read rate of the scrub, in bytes per second; default 4 MiB. 0 disables the scrub. The scrub is a background
+    /// check that reads the log's closed segments to find disk damage.
     package var scrubBytesPerSecond: Int
-    /// The minimum time between the starts of two background checks of the whole log for disk damage; default 1 h.
+    /// The minimum time from the start of one scrub to the start of the next; default 1 h. A scrub checks the whole log
+    /// for disk damage in the background.
     package var scrubInterval: Duration
     package var logLevel: Logger.Level
     package var logFormat: LogFormat
@@ -76,8 +77,8 @@ package struct NodeConfiguration: Sendable {
     package var defaultPermission: PermissionMask
     /// The default retention for new topics.
     package var defaultRetention: Retention
-    /// Whether endpoints for conformance test suites are open; default false. They are only allowed on loopback
-    /// addresses.
+    /// Whether the node serves the endpoints that conformance test suites use; default false. This is allowed only if
+    /// the node listens on loopback addresses.
     package var testEndpoints: Bool
     /// The wire format versions to use between nodes. Normally these are all supported versions; tests can choose a
     /// single version.
@@ -95,7 +96,7 @@ package struct NodeConfiguration: Sendable {
     package var pusherApps: [PusherApp.Settings] = []
     /// This machine's host name, and the hosts from `listen`, `tlsListen` and `advertise`.
     let ownHosts: [String]
-    /// The original text of all settings that were set.
+    /// The unparsed text of each setting that was set explicitly.
     private let given: [SettingKey: [String]]
 
     /// The settings that differ from another configuration, in the order of ``SettingKey``.

@@ -1,8 +1,8 @@
 /// The settings of a node, with their names in `roost.yaml`. A dot separates the section from the rest of the name.
 ///
-/// The setting `limits.message-bytes` is the flag `--limits-message-bytes` and the environment variable
-/// `ROOST_LIMITS_MESSAGE_BYTES`. In the file, a list is a YAML sequence. In an environment variable, its items are
-/// separated by commas. Roles can be defined only in the file.
+/// For example, the setting `limits.message-bytes` can also be set with the flag `--limits-message-bytes` and the
+/// environment variable `ROOST_LIMITS_MESSAGE_BYTES`. In the file, a list is a YAML sequence. In an environment
+/// variable, its items are separated by commas. Roles can be defined only in the file.
 package enum SettingKey: String, CaseIterable, Sendable {
     case nodeName = "node-name"
     case data

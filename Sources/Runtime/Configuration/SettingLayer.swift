@@ -23,8 +23,8 @@ package struct SettingLayer: Sendable {
 
     /// Reads the environment variables.
     ///
-    /// For each service, Kubernetes sets variables like `NAME_SERVICE_…` and `NAME_PORT…` in every container. If the
-    /// service is called `roost`, these look like settings, so they must be ignored.
+    /// Ignores `ROOST_SERVICE_…` and `ROOST_PORT…`. These variables look like settings, but Kubernetes sets them in
+    /// every container if there is a service called `roost`.
     package init(environment: [String: String]) throws(ConfigurationError) {
         self.init(source: "the environment", values: [:])
         let keys = Dictionary(uniqueKeysWithValues: SettingKey.allCases.map { ($0.variable, $0) })
@@ -99,8 +99,9 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    /// Reads a section of named entries, such as the Pusher apps. A nested key becomes `outer.inner`. If a setting is
-    /// named in `lists`, its items become one comma-separated string.
+    /// Reads a section of named entries, such as the Pusher apps. Nested keys are joined with a dot, as in
+    /// `outer.inner`. `lists` names the settings that are lists. The items of each list are joined with commas into one
+    /// string.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {

@@ -17,7 +17,7 @@ struct SettingReader {
 
     func list(_ key: SettingKey) -> [String] { values(key)?.texts ?? [] }
 
-    /// Parses a value. `expected` completes the sentence "must be …" in the error message.
+    /// Parses a value. `expected` describes the valid values, and follows the words "must be" in the error message.
     func value<Value>(
         _ key: SettingKey, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {

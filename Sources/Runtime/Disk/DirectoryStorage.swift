@@ -4,7 +4,7 @@ import Synchronization
 
 /// Storage in the files of one directory.
 ///
-/// File descriptors stay open. A sync runs outside the lock, so appends and reads continue meanwhile.
+/// Files are kept open between calls. A sync does not hold the lock, so appends and reads can continue during a sync.
 package final class DirectoryStorage: Storage {
     private let path: String
     private let open = Mutex<[String: OpenFile]>([:])
@@ -99,8 +99,8 @@ package final class DirectoryStorage: Storage {
 
     package func readUncached(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
         let file = try file(name)
-        // Drop the range from the page cache, so that the read comes from the disk. This is only advice: the kernel
-        // keeps pages that are dirty or in use, and the read then comes from memory.
+        // Drop the range from the page cache, so that the read comes from the disk. This is not guaranteed: the kernel
+        // keeps pages that are dirty or in use, and those pages are still read from memory.
         _ = posix_fadvise(file.descriptor, position, count, POSIX_FADV_DONTNEED)
         return try read(name, at: position, count: count)
     }
@@ -158,8 +158,8 @@ package final class DirectoryStorage: Storage {
     private func full(_ name: String) -> String { "\(path)/\(name)" }
 
     private func file(_ name: String) throws(StorageError) -> OpenFile {
-        // Open the file under the lock. Otherwise another thread could remove the file at the same time, and this
-        // descriptor would never be closed.
+        // Open the file while holding the lock. Otherwise another thread could remove the file after it is opened but
+        // before its descriptor is stored, and the descriptor would never be closed.
         try open.withLock { files throws(StorageError) in
             if let known = files[name] { return known }
             let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)

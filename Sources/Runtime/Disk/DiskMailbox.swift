@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// An urgent element always causes a signal, even if ``enqueue(_:_:)`` has already told another thread to call
-    /// ``wake()``. That thread may not have made the call yet.
+    /// For an urgent element, this method always calls ``wake()`` itself. ``enqueue(_:_:)`` may already have told
+    /// another thread to wake the consumer, but that thread may not have done so yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -67,13 +67,12 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// How urgently an element needs the consumer's attention. The least urgent case comes first.
     package enum Urgency: Comparable {
-        /// Never wakes the consumer. The element is picked up with the next urgent element, or at the consumer's next
-        /// deadline.
+        /// Never wakes the consumer. The consumer gets the element when it next wakes up, either for an urgent element
+        /// or at its deadline.
         case sometime
         /// Wakes the consumer, unless the consumer is about to wake up anyway.
         case soon
-        /// More urgent than ``soon``: wakes the consumer even if the consumer has chosen to sleep through elements with
-        /// the urgency ``soon``.
+        /// Wakes the consumer in more cases than ``soon``: even if the consumer waits with `wakingAbove: .soon`.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -91,8 +90,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold
-        // The threshold may be lower than before. An element that is already queued may now be urgent enough to end the
-        // wait.
+        // The new threshold may be lower than the previous one, so an element that is already queued may now be urgent
+        // enough to end the wait.
         if highestQuietUrgency > wakeThreshold { isWakeRequested = true }
         var end = timespec(
             tv_sec: Int(deadline.nanoseconds / 1_000_000_000), tv_nsec: Int(deadline.nanoseconds % 1_000_000_000))

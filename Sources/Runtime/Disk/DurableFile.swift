@@ -5,8 +5,8 @@ import Journal
 enum DurableFile {
     /// Writes a file atomically and syncs it.
     ///
-    /// Only the owner can read a new file. A file that is replaced keeps its owner, group and mode, so that a node can
-    /// still read a file that root has changed.
+    /// If the file does not exist yet, it is created so that only its owner can read it. An existing file keeps its
+    /// owner, group and mode, so that the node can still read the file after root has rewritten it.
     ///
     /// After a crash, the path has either the old content or the new content.
     static func write(_ text: String, to path: String) throws(StorageError) {
@@ -15,7 +15,8 @@ enum DurableFile {
         guard descriptor >= 0 else { throw .system("cannot create \(draft)") }
         do throws(StorageError) {
             defer { close(descriptor) }
-            // The file may be left over from an earlier process and have different permissions.
+            // An earlier process may have left this temporary file behind with different permissions, so set them
+            // again.
             guard fchmod(descriptor, 0o600) == 0 else { throw StorageError.system("cannot protect \(draft)") }
             var old = stat()
             if stat(path, &old) == 0 {

@@ -1,16 +1,16 @@
 import Journal
 import Model
 
-// Repair of damaged segments. Damage is found by normal reads, by the scrub (a background check) and by recovery at
-// startup. The lost records are requested from peers, and the log writes them back.
+// Repair of damaged segments. Normal reads, the scrub (a background check) and recovery at startup can all find damage.
+// The node then asks its peers for the lost records and writes them back to the log.
 extension LogLoop {
-    /// Reports the damage that recovery found, so that peers are asked for the lost records.
+    /// Reports the damage that was found when the log was opened, so that the node asks its peers for the lost records.
     mutating func beginRepairs() {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Returns the next part of the closed segments to check for disk damage. Returns nil when all of them have been
-    /// checked.
+    /// Returns the next piece of work for the scrub, the background check that reads closed segments to find disk
+    /// damage. Returns nil once the scrub has checked all closed segments.
     mutating func beginScrub() -> ScrubTicket? {
         let ticket = log.beginScrub()
         if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }
@@ -39,7 +39,7 @@ extension LogLoop {
         reportCounters()
     }
 
-    /// Examines the segments that may be damaged: a read or the background check (scrub) has found an error in them.
+    /// Examines the segments in which a read or the background check (scrub) has hit an error, and reports any damage.
     mutating func examine() {
         do { report(try log.examineSuspects()) } catch { notify(.maintenanceFailed(error)) }
     }

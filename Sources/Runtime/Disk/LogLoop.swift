@@ -15,7 +15,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The local sequence number of the newest written record whose publisher waits until the record is synced.
+    /// The local sequence number of the newest record that is written and has a publisher waiting for its sync.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -33,8 +33,8 @@ struct LogLoop: ~Copyable {
     /// The value is `.distantFuture` while no non-urgent records arrive.
     private var nextWriteAt = MonotonicTime.distantFuture
 
-    /// The longest time that the log thread sleeps, and so the longest wait for a command that does not wake it. See
-    /// ``LogThread/enqueue(_:bytes:)``.
+    /// The longest time that the log thread sleeps. Some commands do not wake the thread, so they may wait this long.
+    /// See ``LogThread/enqueue(_:bytes:)``.
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
@@ -99,24 +99,24 @@ struct LogLoop: ~Copyable {
         shutDown()
     }
 
-    /// When the thread wakes up even if nothing arrives.
+    /// Returns the time at which the thread must wake up even if no command arrives.
     private mutating func nextWakeup(after now: MonotonicTime) -> MonotonicTime {
         guard !reads.hasReady else { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // If `syncAt` has passed, the next sync is waiting for the previous one, which is still running. No timer is
-        // needed then, because the end of the previous sync wakes the thread.
+        // If `syncAt` is in the past, a sync is due but cannot start until the running sync ends. That case needs no
+        // timer, because the thread is woken when the running sync ends.
         return syncAt > now ? min(next, syncAt) : next
     }
 
     /// Returns the urgency that a command must exceed to wake the thread before its next deadline.
     ///
-    /// If the deadline is near, the threshold is higher:
+    /// If the deadline is at most `writeDelay` away, fewer commands wake the thread:
     ///
-    /// - New records do not wake the thread if nobody waits for their sync.
-    /// - A completed sync wakes the thread only if somebody waits for it, or if another sync is due.
+    /// - New records do not wake the thread, unless a publisher waits for them to be synced.
+    /// - A completed sync wakes the thread only if a publisher waits for it, or if another sync is due.
     private func wakeThreshold(until next: MonotonicTime, from now: MonotonicTime) -> DiskMailbox<LogCommand>.Urgency {
         guard next <= now + settings.writeDelay else { return .sometime }
         return syncAt <= now || awaitedThrough > notifiedDurable ? .soon : .sooner
@@ -139,8 +139,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // If this write was delayed to collect more records, they may already have waited for as long as `writeDelay`.
-        // Subtract that time from the sync delay.
+        // The records of this batch may already have waited up to `writeDelay` before they were written. In that case,
+        // shorten the sync delay by `writeDelay`.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -305,9 +305,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt did not find a message at the position that the index gave.
-    ///   Either the message had just been moved, or it is damaged. To tell these cases apart, the retry reads on the
-    ///   log thread, where no segment can change during the read.
+    /// - Parameter isRetry: true if the first attempt looked up a message in the index but did not find it at that
+    ///   place on disk. Either the message had just been moved, or it is damaged. To tell these cases apart, the retry
+    ///   reads on the log thread, where no segment can change during the read.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {
@@ -334,8 +334,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // More records may have been queued during the disk read. Queue the scan again instead of answering it now,
-            // so that a scan that reaches the end of the log includes those records.
+            // More records may have been queued for writing during the disk read. Put the scan back in the read queue
+            // instead of answering it now. The log then writes those records first, so the scan can include them.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

@@ -39,23 +39,24 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long the log collects a steady flow of records before it writes them together. The delay applies only if
-        /// no publisher is waiting for the sync. Default 25 ms. Waking the log thread for each record would cost more
-        /// than writing the record.
+        /// How long the log collects records so that it can write them as one batch. Default 25 ms. The delay applies
+        /// only while records arrive steadily and no publisher is waiting for a sync. Waking the log thread for each
+        /// record would cost more than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The longest time between the arrival of a record and its sync. Default 50 ms. The delay applies only if no
-        /// publisher is waiting for the sync, which is the case for messages published with `accepted`. Syncing each of
-        /// these messages separately would cost more than all other work.
+        /// The longest time between the arrival of a record and its sync. Default 50 ms. The sync is delayed only if no
+        /// publisher is waiting for it, as with messages published with `accepted`. A separate sync for each such
+        /// message would cost more than all other work together.
         package var syncDelay: Duration = .milliseconds(50)
-        /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of a publish
-        /// that waits for `stored`. Default 3 s.
+        /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout for publishing
+        /// with `stored`. Default 3 s.
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
-        /// How many bytes of closed segments the background check for disk damage (the scrub) reads per second. 0
-        /// disables the check. Default 4 MiB.
+        /// The read rate of the scrub, in bytes per second. The scrub is a background check that reads closed segments
+        /// to find disk damage. 0 disables it. Default 4 MiB.
         package var scrubRate = 4 << 20
-        /// The minimum time between the starts of two background checks of the whole log for disk damage. Default 1 h.
+        /// How often, at most, the background check for disk damage (the scrub) starts a new pass over the log. Default
+        /// 1 h.
         package var scrubInterval: Duration = .seconds(3_600)
         /// The delay between the node's start and the first background check for disk damage (the scrub). Default 1 s.
         package var scrubDelay: Duration = .seconds(1)
@@ -129,8 +130,8 @@ package final class LogThread: Sendable {
     ///
     /// - Messages of memory topics, until 1 MiB is queued. The log needs them only to answer reads. A read goes through
     ///   the same queue, so it always sees the messages that were enqueued before it.
-    /// - Records whose sync nobody waits for. In a steady flow of them, only the first wakes the thread. The thread
-    ///   then writes the others in batches, every ``Settings/writeDelay``.
+    /// - Records for which no publisher awaits a sync. If such records arrive steadily, only the first one wakes the
+    ///   thread. The thread then writes the rest in batches, once per ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
     package func enqueue(_ batch: [Sequenced], bytes: Int) -> Bool {
@@ -148,7 +149,7 @@ package final class LogThread: Sendable {
         return urgency
     }
 
-    /// Once more than this many bytes are queued, every batch wakes the thread, even if it is not urgent: 1 MiB.
+    /// 1 MiB. When more bytes than this are queued, even a non-urgent batch wakes the thread.
     private static let quietByteLimit = 1 << 20
 
     package func wake() { mailbox.wake() }
@@ -176,8 +177,8 @@ package final class LogThread: Sendable {
         mailbox.put(.statistics(topics, reply))
     }
 
-    /// Reads the records that were written by one `Origin`, that is, by one process of a node. `reply` is called on the
-    /// log thread.
+    /// Reads the records that one `Origin` wrote. An origin is one node during one run of its process. `reply` is
+    /// called on the log thread.
     package func scan(_ scan: JournalRead, reply: @escaping @Sendable (Result<JournalChunk, StorageError>) -> Void) {
         mailbox.put(.scan(scan, reply))
     }

@@ -4,8 +4,8 @@ import Model
 
 /// Read requests from clients and peers, started in order.
 ///
-/// The log thread starts one read at a time and checks for records to write in between. The queue needs no limit: each
-/// client connection has at most one pending read, and each peer connection has only a few.
+/// The log thread starts one read at a time. Between two reads, it checks whether it has records to write. The queue
+/// needs no limit: each client connection has at most one pending read, and each peer connection has only a few.
 struct ReadQueue {
     typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
 
@@ -32,8 +32,8 @@ struct ReadQueue {
     private var ready = Deque<Read>()
     private var untilAppended: [Read] = []
     private var untilRepaired: [Read] = []
-    /// The state of the log at the last attempt to answer the waiting reads. They are retried only after this state has
-    /// changed.
+    /// The state of the log when the waiting reads were last tried. The reads are tried again only after the state
+    /// changes.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
 
     /// The queue of the thread that reads segments.
@@ -58,7 +58,8 @@ struct ReadQueue {
 
     mutating func add(_ read: Read) { ready.append(read) }
 
-    /// Puts a read at the front of the queue, because it has already waited once, for the disk.
+    /// Puts a read back in the queue after its disk access. The read goes first, because it has already waited its
+    /// turn.
     mutating func resume(_ read: Read) { ready.prepend(read) }
 
     mutating func next() -> Read? { hasReady ? ready.popFirst() : nil }
@@ -70,7 +71,7 @@ struct ReadQueue {
         }
     }
 
-    /// If the log has changed, moves the reads that were waiting for that change back into the queue.
+    /// Moves waiting reads back into the queue if the log has changed in a way that may let them proceed.
     mutating func retry(appended: UInt64, repaired: UInt64, isStalled: Bool) {
         if appended != triedState.appended || isStalled != triedState.isStalled {
             ready += untilAppended

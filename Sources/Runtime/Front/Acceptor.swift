@@ -4,9 +4,9 @@ import NIOSSL
 /// The handler of a listening socket. It passes each new connection to the event loop that will serve it. That loop
 /// checks the connection limits and adds the first channel handlers.
 ///
-/// This class replaces the child options and the child initializer of `ServerBootstrap`, which are slower. They need
-/// several futures for each option. They also pass each connection three times between the accepting loop and the
-/// serving loop.
+/// This class is faster than using the child options and the child initializer of `ServerBootstrap`. With those, NIO
+/// creates several futures for each option, and hands each connection over three times between the accepting loop and
+/// the serving loop.
 final class Acceptor: ChannelInboundHandler, Sendable {
     typealias InboundIn = any Channel
 

@@ -20,8 +20,8 @@ class ClientConnection: ChannelInboundHandler {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// The output that did not fit into the normal output queue (`outbound`) because the client is slow. It is sent
-    /// after that queue. The connection counts as congested until the whole backlog is written.
+    /// Output that waits because the client is slow and the normal output queue (`outbound`) is full. The backlog is
+    /// sent after everything in `outbound`. The connection counts as congested until the whole backlog is written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -40,8 +40,9 @@ class ClientConnection: ChannelInboundHandler {
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether all output, including the upgrade response, is held back until the client's initial subscriptions are
-    /// active. The client is then already subscribed when it sees the connection open, so it cannot miss a message.
+    /// Whether the node is holding back all output, including the upgrade response, until the client's initial
+    /// subscriptions are active. This way, the client is already subscribed when its connection opens, and cannot miss
+    /// a message.
     private(set) var isOutputHeld = false
 
     enum Stage {
@@ -68,8 +69,8 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // `loop.open` sends a first notice to the client, and the upgrade response (`greeting`) must come before that
-        // notice. So queue the response in the closure, which `loop.open` calls before it sends the notice.
+        // The upgrade response (`greeting`) must be the first thing that the client receives. `loop.open` calls the
+        // closure and then sends a notice to the client, so the response must be queued inside the closure.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -101,7 +102,8 @@ class ClientConnection: ChannelInboundHandler {
 
     /// The channel's socket; nil if it has none.
     func descriptor(of context: ChannelHandlerContext) -> CInt? {
-        // `withUnsafeTransportIfAvailable` casts to a constrained protocol type, which is many times slower.
+        // Avoid `withUnsafeTransportIfAvailable`. It casts to a constrained protocol type, which is many times slower
+        // than the cast below.
         guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
         func descriptor(of core: some NIOTransportAccessibleChannelCore) throws -> CInt? {
             try core.withUnsafeTransport { $0 as? CInt }
@@ -141,7 +143,7 @@ class ClientConnection: ChannelInboundHandler {
     }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
-        // After a reset or an invalid TLS record, the client cannot be notified.
+        // The error is a connection reset or an invalid TLS record. Either way, nothing can be sent to the client.
         recordEnd(because: "the connection was reset")
         context.close(promise: nil)
     }
@@ -223,8 +225,8 @@ class ClientConnection: ChannelInboundHandler {
     /// How long a draining node waits for a member of a queue group to acknowledge its messages. Messages that are
     /// still unacknowledged after this time are delivered again.
     static let ackLimit: Duration = .seconds(10)
-    /// How long the node waits for a client's requests to be answered before it moves the client to another node. This
-    /// is long enough for a `stored` or `replicated` publish to finish or time out.
+    /// How long the node waits for the replies to a client's pending requests before it moves the client to another
+    /// node. This is long enough for a `stored` or `replicated` publish to finish or time out.
     static let moveLimit: Duration = .seconds(6)
 
     /// Calls `action` when the condition holds or the deadline has passed, unless the connection closes first.

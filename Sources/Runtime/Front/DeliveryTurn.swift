@@ -9,14 +9,14 @@ struct DeliveryTurn {
     static let slice = 512
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
-    /// How long the loop waits for socket events when it interrupts delivery and no socket is ready: 50 µs.
+    /// How long the loop pauses between two turns so that it can poll its sockets: 50 µs.
     static let pause: Duration = .microseconds(50)
 
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records (a slice). If the loop has delivered nothing for longer than
-    /// `pause`, the time limit (`length`) starts again.
+    /// Call this before delivering a group of records (a slice). If more than `pause` has passed since the previous
+    /// slice, the timer for the time limit (`length`) restarts.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

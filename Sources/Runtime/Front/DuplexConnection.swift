@@ -10,8 +10,9 @@ import WebSocket
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
 class DuplexConnection: ClientConnection {
-    /// The protocol adapter as a ``TranslatingDialect``; nil if it does not conform. Such adapters are faster, because
-    /// they return requests and text without wrapping them in ``DialectStep`` values.
+    /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
+    /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
+    /// values.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
@@ -24,8 +25,9 @@ class DuplexConnection: ClientConnection {
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether the node has paused reading from this client. The node does so if this client answers the requests of
-    /// other clients, and too many replies are waiting to be forwarded. See ``QueuedReplies``.
+    /// Whether the node has paused reading from this client until the control plane catches up. This happens when the
+    /// client answers other clients' requests faster than the control plane forwards the replies. See
+    /// ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
@@ -50,8 +52,7 @@ class DuplexConnection: ClientConnection {
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
-    /// Submits the requests. Messages from the client that caused no request (`noOps`) count towards the rate limit
-    /// too.
+    /// Submits the requests. Also charges the rate limit for client messages that gave the broker no work (`noOps`).
     func submit(_ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages) {
         if let connection {
             for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
@@ -122,9 +123,9 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// A request that does nothing but use up one unit of the connection's rate limit. A connection can have additional
-    /// sessions (``BranchID``). For each request on an additional session, the connection also submits
-    /// `rateLimitCharge` on the main session. The main session's limit thus covers the whole connection.
+    /// A request that does nothing but use up one unit of the main session's rate limit. Each request on one of the
+    /// connection's additional sessions (``BranchID``) also submits this request on the main session. As a result, the
+    /// main session's limit covers the whole connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -158,10 +159,11 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// Writes a large event. Its body is shared with the other receivers on this loop.
+    /// Writes a large event. All clients on this loop that receive the event in the same encoding share its encoded
+    /// body.
     func write(_ parts: EventParts) { write(buffers: frame(parts, around: loop.body(of: parts, window: window))) }
 
-    /// Performs actions of the protocol adapter that are not a response to a client's message. Their output does not
+    /// Performs protocol adapter steps that do not answer a message from the client. The output of these steps does not
     /// count towards `unreadReplyLimit`.
     private func performUnrequested(_ steps: [DialectStep]) {
         var requests: [(connection: ConnectionID, request: Request)] = []
@@ -192,12 +194,13 @@ class DuplexConnection: ClientConnection {
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
     }
 
-    /// Wraps a message that goes only to this client. This default adds no frame, because only WebSocket needs one.
+    /// Frames a message that goes only to this client. The default implementation returns the bytes unchanged, because
+    /// only WebSocket needs a frame.
     func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
         ByteBuffer(bytes: message)
     }
 
-    /// Like ``frame(_:_:)``, but does not copy the body.
+    /// Like ``frame(_:_:)``, but for a large event. The event's shared body is not copied.
     func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
         body.buffers(head: parts.head, tail: parts.tail)
     }
@@ -209,7 +212,8 @@ class DuplexConnection: ClientConnection {
         if isCongested { countUnread(bytes.readableBytes) }
     }
 
-    /// Adds to the unread bytes of a congested client. Stops reading from the client if they exceed `unreadReplyLimit`.
+    /// Adds `bytes` to the count of reply bytes that a congested client has not read yet. If the count exceeds
+    /// `unreadReplyLimit`, stops reading from the client.
     func countUnread(_ bytes: Int) {
         unreadReplies += bytes
         if unreadReplies > loop.settings.unreadReplyLimit { setReading(false) }

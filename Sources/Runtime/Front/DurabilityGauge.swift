@@ -1,9 +1,10 @@
 import Synchronization
 
-/// Tells an event loop up to which local sequence number records are durable. Another thread updates the number.
+/// Holds the local sequence number of the last durable record. One event loop reads the number, and another thread
+/// updates it.
 ///
-/// An update wakes the loop only if the loop is waiting for it. Most publishers do not wait for the disk, and a wakeup
-/// costs more than a delivery. Each loop has two gauges: one for this node's disk and one for the replicas.
+/// An update wakes the loop only if the loop has asked to be woken. Most publishers do not wait for the disk, and a
+/// wakeup costs more than a delivery. Each loop has two gauges: one for this node's disk and one for the replicas.
 package final class DurabilityGauge: Sendable {
     private let reached = Atomic<UInt64>(0)
     private let awaited = Atomic<Bool>(false)
@@ -19,13 +20,13 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the local sequence number of the last durable record. Also requests a wakeup of the loop when this
-    /// number increases.
+    /// Returns the local sequence number of the last durable record. Also asks for the loop to be woken the next time
+    /// this number increases.
     ///
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// wakeup request.
     ///
-    /// - Parameter begun: called if the loop was not already waiting.
+    /// - Parameter begun: called only if no wakeup was requested before this call.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

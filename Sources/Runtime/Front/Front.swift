@@ -116,7 +116,7 @@ package struct Front: Sendable {
         return before
     }
 
-    /// Number of connections that are currently served by HTTP.
+    /// The number of connections that the HTTP handlers are currently serving.
     package var httpConnections: Int { shared.http.servedCount }
 
     /// Tells all clients to reconnect to one of `nodes`, and closes their connections with code 1012. Each client is
@@ -128,7 +128,7 @@ package struct Front: Sendable {
         for port in ports { await port.drain(within: window, nodes: nodes) }
     }
 
-    /// Pauses the queue groups of all loops and saves their progress. Returns whether no message is in flight.
+    /// Pauses the queue groups of all loops and saves their progress. Returns true if no message is in flight.
     package func pauseGroups() async -> Bool {
         var isIdle = true
         for port in ports { isIdle = await port.pauseGroups() && isIdle }

@@ -16,11 +16,11 @@ package struct FrontCounters: Equatable, Sendable {
         case silent
         /// Messages from clients.
         case messagesReceived
-        /// Bytes received in clients' frames, including headers.
+        /// Frames sent to clients. They carry events, replies and notices.
         case bytesReceived
         /// Frames sent with events, replies and notices.
         case framesSent
-        /// Bytes in the frames that were sent.
+        /// How many times a message was encoded. An encoding that several receivers share counts once.
         case bytesSent
         /// How many times a message was encoded. If several receivers share the encoded bytes, that counts as one time.
         case encodings
@@ -38,7 +38,7 @@ package struct FrontCounters: Equatable, Sendable {
         case compressing
         /// How many times a message was compressed. A result that several receivers share counts once.
         case compressions
-        /// The size of the compressed messages before compression.
+        /// The original size in bytes of the messages that were compressed.
         case bytesBeforeCompression
         /// The size of the compressed messages as sent.
         case bytesAfterCompression
@@ -50,11 +50,11 @@ package struct FrontCounters: Equatable, Sendable {
         case webhooksDropped
         /// Webhook requests that failed.
         case webhookFailures
-        /// Messages that this loop returned to their consumer group instead of delivering them to a member, because the
-        /// loop's ``GroupInbox`` was full.
+        /// Messages that this loop could not deliver to a consumer group member because the loop's ``GroupInbox`` was
+        /// full. The loop returned them to the group.
         case groupMessagesDeclined
-        /// Answers that this loop received from members of consumer groups but dropped, because the loop's
-        /// ``GroupInbox`` was full.
+        /// Answers from consumer group members, such as acks, that this loop dropped because its ``GroupInbox`` was
+        /// full.
         case groupAnswersDropped
     }
 

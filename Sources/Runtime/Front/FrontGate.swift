@@ -11,16 +11,18 @@ package final class FrontGate: Sendable {
     /// Whether the node is stopping. New requests are then refused.
     package var isClosed: Bool { isClosing.load(ordering: .relaxed) }
 
-    /// Number of HTTP requests without a complete response.
+    /// The number of HTTP requests that are not completely answered yet.
     package var requests: Int { unanswered.load(ordering: .sequentiallyConsistent) }
 
-    /// Refuses new requests from now on, or accepts them again.
+    /// Starts refusing new requests. Pass `false` to accept them again.
     package func close(_ isClosed: Bool = true) { isClosing.store(isClosed, ordering: .relaxed) }
 
-    /// Refuses every request from now on, because the components that would answer it are about to stop.
+    /// Refuses all further requests, even those for monitoring, because the components that answer them are about to
+    /// stop.
     package func seal() { isSealed.store(true, ordering: .sequentiallyConsistent) }
 
-    /// Counts a request as in progress until ``end()`` is called. Returns false if the gate is sealed.
+    /// Counts a request as in progress until ``end()`` is called. Returns false if the request must be refused because
+    /// ``seal()`` was called.
     func admitRequest() -> Bool {
         unanswered.add(1, ordering: .sequentiallyConsistent)
         return !isSealed.load(ordering: .sequentiallyConsistent)

@@ -57,9 +57,8 @@ package struct FrontListener: Sendable {
                 channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())
         }
         let channel = try await bootstrap.withBoundSocket(socket).get()
-        // Restore the length of the listen queue. When SwiftNIO takes over an existing socket, it calls `listen` again
-        // with a length of 128. With that length, some connections in a large burst would fail or wait a second or
-        // more.
+        // When SwiftNIO takes over an existing socket, it calls `listen` again and so shortens the listen queue to 128.
+        // In a large burst, some connections would then fail, or wait a second or more. Restore the full length.
         try await channel.eventLoop.submit {
             try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { socket in
                 guard Glibc.listen(socket, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }

@@ -66,7 +66,8 @@ package struct ConnectionPage: Sendable {
 }
 
 extension FrontLoop {
-    /// Lists the client connections starting at an index, sorted by index unless the search specifies another order.
+    /// Lists the client connections, starting at index `first`. They are sorted by index unless `search` specifies
+    /// another order.
     func connections(from first: UInt32, _ search: ConnectionSearch) -> ConnectionPage {
         var page = ConnectionPage()
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
@@ -131,7 +132,8 @@ extension FrontLoop {
             rate: client.messageRate.perSecond(at: settings.clock().monotonic))
     }
 
-    /// Closes a client's connection with 1008. Returns its user, or nil if the connection no longer exists.
+    /// Closes a client's connection with code 1008. Returns the client's user, or nil if the connection no longer
+    /// exists.
     func disconnect(_ connection: ConnectionID) -> String? {
         guard let client = client(connection), client.stage == .open else { return nil }
         let user = summary(of: connection, branches: [])?.user ?? ""
@@ -140,8 +142,8 @@ extension FrontLoop {
     }
 }
 
-/// Measures how many messages per second a client sends. The rate is an average over the current ping interval and the
-/// previous one.
+/// Measures how many messages per second a client sends. The rate is averaged over the current and the previous
+/// interval between pings.
 package struct MessageRate {
     package var count: UInt64 = 0
     private var marks: (earlier: Mark, later: Mark)
@@ -156,8 +158,8 @@ package struct MessageRate {
     /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// The client's rate in messages per second. A measuring period shorter than one second counts as one second.
-    /// Otherwise, the first message of a client that has just connected could give a rate of thousands per second.
+    /// The client's rate in messages per second. The message count is always divided by at least one second. Otherwise,
+    /// a single message from a newly connected client could give a rate of thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

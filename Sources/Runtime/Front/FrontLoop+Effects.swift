@@ -116,8 +116,8 @@ extension FrontLoop {
         }
     }
 
-    /// Ends the session of an HTTP call, but not immediately: actions that the broker has already queued may still
-    /// refer to the session.
+    /// Schedules the end of an HTTP call's session. The session cannot end at once, because actions that the broker has
+    /// already queued may still refer to it.
     private func closeLater(_ connection: ConnectionID) {
         port.run { $0.closed(connection) }
     }

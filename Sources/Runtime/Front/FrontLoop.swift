@@ -9,8 +9,8 @@ import NIOCore
 /// the lists of live subscribers (the ``Hub``). Confined to the loop, so it needs no locks.
 ///
 /// The loop passes requests, records and answers to the shard. The shard returns *effects*, which describe the I/O to
-/// do, and the loop performs them in order. If a connection closes or becomes congested during an effect, the loop
-/// tells the shard. Any effects that result from this run after the effects that are already queued.
+/// do, and the loop performs them in order. Performing an effect can close a connection or make it congested. The loop
+/// reports this to the shard, which may return new effects. The new effects go to the end of the queue.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -32,13 +32,13 @@ package final class FrontLoop {
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
     /// is not faster than separate calls.
     let sendRing: SendRing?
-    /// The shared batches that are not sent yet. Exclusivity checks are off because every delivery accesses this
-    /// property, and accesses never overlap.
+    /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch.
+    /// Swift's exclusivity checks are off because every delivery accesses this property, and accesses never overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
     var isFlushScheduled = false
     /// The connections that have unsent frames in their own output queues.
     var unflushed: [ClientConnection] = []
-    /// Sockets to which fan-out may write directly, by connection index.
+    /// The socket of each connection, by connection index, if fan-out may write to that socket directly.
     var descriptors: ContiguousArray<CInt> = []
     /// Open connections that have no session yet: HTTP connections, and those whose first request has not arrived.
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
@@ -66,11 +66,11 @@ package final class FrontLoop {
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
     private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
-    /// A full `groupInbox` is not logged again before this time.
+    /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
-    /// The earliest time at which any connection may continue to process the input that it has postponed. NIO reads the
-    /// sockets only when no task is due, so all connections with postponed input must pause at the same time.
+    /// The earliest time at which connections may resume processing their postponed input. NIO reads the sockets only
+    /// when no task is due, so all connections with postponed input must pause at the same time.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -78,10 +78,10 @@ package final class FrontLoop {
     private var sessionCount: UInt64 = 0
     /// The prefix of this loop's session ids. See ``SessionName``.
     private let sessionPrefix: String
-    /// Whether the node is stopping or leaving.
+    /// Whether the node is stopping or is leaving the cluster.
     private var isDraining = false
-    /// The timers that move clients to other nodes while an operator drains this node (``OperatorDrain``); otherwise
-    /// nil.
+    /// The timers that move clients to other nodes during an operator's drain (``OperatorDrain``); nil if no such drain
+    /// is in effect.
     private var operatorMoves: [Scheduled<Void>]?
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
@@ -162,7 +162,7 @@ package final class FrontLoop {
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
     ///
     /// - Parameters:
-    ///   - rate: a limit in requests per second that applies only if the operator has configured none.
+    ///   - rate: the default rate limit, in requests per second. A limit that the operator has configured overrides it.
     ///   - dialect: the name of the protocol, for operators.
     func open(
         _ owner: (ConnectionID) -> SessionOwner, principal: Principal?, rate: Int? = nil, speaking dialect: String
@@ -280,8 +280,9 @@ package final class FrontLoop {
         if !arePagesDue { processPages() }
     }
 
-    /// Passes pages that were read from the log to the broker, until the time limit (``DeliveryTurn``) is reached. The
-    /// limit lets the loop check its sockets: many pages can arrive at once, and filtering a page can take a long time.
+    /// Takes the pages that were read from the log and passes them to the broker. Pauses at the time limit
+    /// (``DeliveryTurn``), so that the loop can check its sockets. The limit is needed because many pages can arrive at
+    /// once, and filtering a page can take a long time.
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
@@ -436,8 +437,8 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
-    /// Runs `body`. The effects (I/O actions) that the broker requests meanwhile are performed only after `body`
-    /// returns. Do not call this method while an effect is being performed.
+    /// Runs `body` and then performs the effects (I/O actions) that the broker requested while `body` ran. Do not call
+    /// this method while an effect is being performed.
     func deferringEffects(_ body: () -> Void) {
         isExecuting = true
         body()
@@ -445,7 +446,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The maximum capacity that the array `effects` keeps for reuse. A larger array is released.
+    /// The array `effects` is reused only if its capacity is at most this value. A larger array is released.
     private static let keptEffects = 256
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
@@ -473,8 +474,8 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Lets the broker run the work that it has postponed in favor of deliveries. Call it after all client output has
-    /// been written to the sockets.
+    /// Lets the broker run the work that it postponed so that deliveries could go first. Call it after all client
+    /// output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -492,7 +493,7 @@ package final class FrontLoop {
         let next = shard.nextDeadline
         guard next < .distantFuture, wakeUp.map({ next < $0.at }) ?? true else { return }
         wakeUp?.timer.cancel()
-        // Wait at most one day: a token may expire in centuries, which is too long for a timer.
+        // Cap the delay at one day. The next deadline may be a token expiry centuries away, too far for a timer.
         let delay = min(max(.zero, next - settings.clock().monotonic), .seconds(86_400))
         let timer = eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.advance() }
         wakeUp = (next, timer)
@@ -589,17 +590,18 @@ package final class FrontLoop {
         return timers
     }
 
-    /// Pauses the queue groups and saves their progress. Returns whether no message is in flight.
+    /// Pauses the queue groups and saves their progress. Returns true if no message is in flight.
     func pauseGroups() -> Bool {
         defer { executeEffects() }
         return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
-    /// Stops delivering queue group messages to a connection. Returns whether it has no unacknowledged messages left.
+    /// Stops delivering queue group messages to a connection. Returns true if the connection has no messages left to
+    /// acknowledge.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// When the node moves a client to another node, it tells the client to reconnect after a random delay. This is the
-    /// longest such delay. The delay keeps the clients from all reconnecting at once.
+    /// The maximum reconnect delay for a client that is moved to another node. Each client is told to wait a random
+    /// time up to this value, so that the clients do not all reconnect at once.
     private static let moveSpread: Duration = .milliseconds(500)
 
     /// Number of unanswered requests on a connection.
@@ -629,7 +631,7 @@ package final class FrontLoop {
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 
-    /// Stops tracking a connection that becomes a ``ClientConnection``. Returns the connection's permit. The new owner
+    /// Stops tracking a connection because it is becoming a ``ClientConnection``, and returns its permit. The caller
     /// must call `end()` on the permit when the connection closes.
     func removePermit(of channel: any Channel) -> ConnectionPermit? {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit

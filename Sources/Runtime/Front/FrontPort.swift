@@ -49,7 +49,7 @@ package struct FrontPort: Sendable {
         }
     }
 
-    /// Reports that the loop's mailbox is no longer empty.
+    /// Tells the loop that its mailbox is no longer empty.
     package func wake() { run { $0.mailboxFilled() } }
 
     /// Reports that everything up to this local sequence number is on this node's disk.
@@ -57,8 +57,8 @@ package struct FrontPort: Sendable {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Tells the loop that a majority of the replicas have synced the records published on this node, up to this local
-    /// sequence number.
+    /// Tells the loop that a majority of the replicas have synced this node's records up to the local sequence number
+    /// `sequence`. This covers only records that were published on this node.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -66,7 +66,7 @@ package struct FrontPort: Sendable {
     /// Reports who joined, left, changed their state, or started or stopped typing, on any node.
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
-    /// Passes this loop a message that another event loop has sent, on this node or on a peer.
+    /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
     package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
     /// Gives an undeliverable message back to the loop that sent it.
@@ -115,8 +115,8 @@ package struct FrontPort: Sendable {
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 
-    /// The number of subscriptions to each topic that has any, across all nodes. Only subscriptions with the option
-    /// ``OccupancyOptions/counted`` are counted.
+    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option
+    /// ``OccupancyOptions/counted`` are included. Topics without such subscriptions are omitted.
     func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
 
     /// Describes up to `limit` of the loop's queue groups for `topic`, or for all topics if `topic` is nil.
@@ -129,7 +129,7 @@ package struct FrontPort: Sendable {
         await ask { $0.connections(from: first, search) } ?? ConnectionPage()
     }
 
-    /// Closes a client's connection. Returns its user, or nil if the connection no longer exists.
+    /// Closes a client's connection. Returns the client's user, or nil if the connection no longer exists.
     func disconnect(_ connection: ConnectionID) async -> String? { await ask { $0.disconnect(connection) } ?? nil }
 
     /// Closes a user's connections. One call checks a limited number of connections, starting at index `first`. Returns
@@ -160,7 +160,7 @@ package struct FrontPort: Sendable {
         _ = await ask { $0.drain(within: window, nodes: nodes) }
     }
 
-    /// Pauses the loop's queue groups and saves their progress. Returns whether no message is in flight.
+    /// Pauses the loop's queue groups and saves their progress. Returns true if no message is in flight.
     package func pauseGroups() async -> Bool { await ask { $0.pauseGroups() } ?? true }
 
     /// Whether the loop has webhooks to send right now.

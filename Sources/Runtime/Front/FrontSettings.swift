@@ -7,7 +7,8 @@ import WebSocket
 package struct FrontSettings: Sendable {
     /// Maximum size of a client's message in bytes. Larger ones close the connection with 1009. Default 1 MiB.
     package var messageLimit = 1 << 20
-    /// How many bytes a request or an HTTP body may need for fields other than the message itself.
+    /// The extra bytes that a request or an HTTP body may have on top of `messageLimit`. They leave room for the fields
+    /// around the message.
     package static let envelopeLimit = 65_536
     /// Whether to accept permessage-deflate if a client offers it. Default true.
     package var compresses = true
@@ -19,8 +20,8 @@ package struct FrontSettings: Sendable {
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000
-    /// How many connections above a connection limit are accepted only to send them an error response. Any further
-    /// connection is closed at once. Default 1,024.
+    /// How many extra connections the node accepts once a connection limit is reached. They are accepted only so that
+    /// the node can send them an error response. Any further connection is closed at once. Default 1,024.
     package var connectionMargin = 1_024
     /// Maximum number of connections per address. Further upgrades are refused with 503. nil means no limit. Default
     /// 10,000.
@@ -51,17 +52,17 @@ package struct FrontSettings: Sendable {
     package var headLimit = RequestHead.defaultLimit
     /// Maximum number of header lines of a request. Requests with more lines are answered with 431. Default 100.
     package var headFieldLimit = 100
-    /// Timeout for the first request head of a connection, including the TLS handshake. Default 10 s.
+    /// How long a new connection may take to finish the TLS handshake and send its first request head. Default 10 s.
     package var headTimeout: Duration = .seconds(10)
     /// Interval between pings. Default 30 s.
     package var pingInterval: Duration = .seconds(30)
-    /// A connection that stays silent for this long after a ping is closed with 1008. Rounded to whole ping intervals.
-    /// Default 60 s.
+    /// How long a client may stay silent after a ping before its connection is closed with 1008. The value is rounded
+    /// up to a multiple of `pingInterval`. Default 60 s.
     package var pongTimeout: Duration = .seconds(60)
-    /// Timeout for the peer's answer to a close frame. Default 5 s.
+    /// How long the node waits for the client to answer a close frame. Default 5 s.
     package var closeTimeout: Duration = .seconds(5)
-    /// If a client closes its side of the connection during an SQL query or a trace, the node continues the HTTP
-    /// response for at most this long. Default 5 s.
+    /// How long the node keeps sending the HTTP response to an SQL query or a trace after the client has half-closed
+    /// the connection. Default 5 s.
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)

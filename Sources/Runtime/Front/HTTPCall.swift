@@ -1,15 +1,15 @@
 import Broker
 import Model
 
-/// A short session for an endpoint without a persistent connection, such as HTTP. It submits a few requests and gets a
-/// reply to each.
+/// A short-lived broker session that submits a few requests and gets a reply to each. It is used by endpoints that have
+/// no persistent connection, such as HTTP.
 ///
 /// Confined to its loop.
 final class HTTPCall {
     private let commands: [Command]
     /// The client's address; nil for internal calls.
     let address: NetworkAddress?
-    /// When the principal's token expires, which ends the session.
+    /// When the principal's token expires. The session ends at that time.
     private let expiry: WallTime?
     /// The last reply to each command; nil until it arrives.
     private var replies: [Reply?]
@@ -43,8 +43,7 @@ final class HTTPCall {
 
     /// Stores a reply. Returns whether all commands have been answered.
     ///
-    /// Replies can arrive in any order: a command that waits for the disk is answered after later commands that do not
-    /// wait.
+    /// Replies can arrive in any order: while one command waits for the disk, later commands may already be answered.
     func record(_ reply: Reply, to reference: RequestReference) -> Bool {
         guard let index = reference.batch.map(Int.init), replies.indices.contains(index), replies[index] == nil else {
             return false

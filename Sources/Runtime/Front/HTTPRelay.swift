@@ -7,7 +7,8 @@ import WebSocket
 /// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay holds
 /// back the upgrade, and everything after it, until the earlier responses are written. Then the relay accepts or
 /// refuses the upgrade by the same rules as the ``Sniffer``. If the upgrade is accepted, a ``ClientConnection``
-/// replaces the relay. If it is refused, HTTP continues unless the refusal closes the connection.
+/// replaces the relay. If the upgrade is refused, the connection either closes or goes on serving HTTP, depending on
+/// the refusal.
 ///
 /// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
 /// head plus the bytes of one socket read. Use it only on its event loop.
@@ -29,7 +30,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var isInputClosed = false
     private var requests = 0
     private var responses = 0
-    /// Whether the number of pending requests is at its limit. Later requests stay in `held`.
+    /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
     private var isPaused = false
     /// Whether the HTTP side has asked for more data while the relay was paused.
     private var hasPendingRead = false
@@ -37,13 +38,14 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var mustSendContinue = false
 
     /// Maximum number of unanswered requests on a connection. Further requests stay buffered. The limit is needed
-    /// because thousands of requests can arrive at once: when a client closes the connection, the kernel returns all
-    /// its unread input.
+    /// because of what happens when a client closes the connection: the kernel hands over all input that the node has
+    /// not read yet, which can be thousands of requests.
     private static let pipelineLimit = 16
 
     private enum Stage {
         case relaying
-        /// An upgrade is waiting for earlier responses to be written. Its head is the first `count` bytes in `held`.
+        /// An upgrade request is waiting for earlier responses to be written. The first `count` bytes of `held` are the
+        /// head of that request.
         case upgradeWaiting(UpgradeNegotiator.UpgradeRequest, count: Int)
         /// An invalid request is waiting for earlier responses to be written. The error response to this request will
         /// be the last response on the connection.
@@ -233,7 +235,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context?.writeAndFlush(wrapOutboundOut(ByteBuffer(string: "HTTP/1.1 100 Continue\r\n\r\n")), promise: nil)
     }
 
-    /// Accepts no more requests. The HTTP side sees the end of input after it has answered the earlier requests.
+    /// Stops accepting requests. The HTTP handlers answer the earlier requests and then see the end of input.
     private func stopAcceptingRequests() {
         guard ignoreRequests() else { return }
         // Pass the bytes of the current read to the HTTP side before signalling the end of input.
@@ -259,8 +261,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         return UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
     }
 
-    /// Waits until the socket has accepted all earlier responses, then continues. A WebSocket writes directly to the
-    /// socket, so its frames could otherwise overtake those responses.
+    /// Waits until the socket has accepted all earlier responses, and then handles the waiting upgrade or invalid
+    /// request. Without the wait, WebSocket frames could overtake those responses, because a WebSocket writes directly
+    /// to the socket.
     private func awaitEarlierResponses() {
         guard isWaiting, responses == requests, let context else { return }
         let written = context.eventLoop.makePromise(of: Void.self)
@@ -326,8 +329,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context.pipeline.syncOperations.removeHandler(context: context, promise: nil)
     }
 
-    /// Configures the channel for HTTP or for a WebSocket. Only HTTP reads on demand and allows half-closed
-    /// connections.
+    /// Configures the channel for HTTP or for a WebSocket. For HTTP, the channel reads only on demand and may be
+    /// half-closed. For a WebSocket, it reads automatically and cannot be half-closed.
     private func setOptions(isHTTP: Bool, _ context: ChannelHandlerContext) -> Bool {
         do {
             try context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: isHTTP)
@@ -377,7 +380,8 @@ extension HTTPRelay: HTTPStreamCarrier {
             }
         }
         guard isWaiting, responses == requests else { return }
-        // The HTTP side is in the middle of a write. Let the write return before ending the HTTP side.
+        // The HTTP handlers are in the middle of a write. The next step may shut them down, so let the write return
+        // first.
         context?.eventLoop.assumeIsolated().execute { self.awaitEarlierResponses() }
     }
 }

@@ -7,8 +7,8 @@ import NIOCore
 /// timer, one job would run while another paused, and the sockets would not be polled.
 final class LoopPause {
     private let eventLoop: any EventLoop
-    /// The jobs that continue after the pause. The list is bounded: each connection, and each kind of the loop's own
-    /// work, adds at most one job.
+    /// The jobs that continue after the pause. The list is bounded: it has at most one job per connection, and one per
+    /// kind of work that the loop itself does.
     private var waiting: [() -> Void] = []
 
     init(on eventLoop: any EventLoop) {
@@ -19,9 +19,9 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The current task may still schedule a flush, and the pause must start after that flush. The two nested calls
-        // of `execute` put the start of the pause behind the flush in the loop's task queue. If the pause started
-        // earlier, it could end during the flush, before the loop has polled its sockets.
+        // The current task may still schedule a flush, and the pause must start after that flush. Otherwise the flush
+        // could use up the whole pause, and the loop would not poll its sockets. The two nested calls of `execute` put
+        // the start of the pause behind the flush in the loop's task queue.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

@@ -2,22 +2,22 @@ import Broker
 import DequeModule
 import Model
 
-/// Presence events that a loop has yet to pass on to its clients.
+/// The queue of presence events that a loop has not yet sent to its clients.
 ///
-/// Each event goes to all observers of its topic, so a burst of joins can cause millions of notices. The loop sends
-/// them in portions, and checks its sockets in between.
+/// Each event causes one notice for every client that watches the topic's presence, so a burst of joins can cause
+/// millions of notices. The loop sends the notices in batches, and pauses between batches to check its sockets.
 struct PresenceInbox {
     enum Item {
         case event(PresenceEvent)
-        /// The list of clients that are present in a topic. The list is queued together with the presence events, so
-        /// that a client never gets the list first and an older event afterwards.
+        /// The list of clients that are present in a topic. The list waits in the same queue as the presence events, so
+        /// that it cannot overtake older events on its way to a client.
         case list(ReadID, Result<PresenceList, Refusal>)
     }
 
     /// How many notices the loop sends between two pauses.
     private static let portion = 4_096
-    /// If this many items are waiting, the loop stops pausing between them. Without pauses the loop does not read its
-    /// sockets, so its clients cannot add more items.
+    /// If this many items are waiting, the loop sends notices without pausing to read its sockets. This applies
+    /// backpressure: while the loop does not read, its clients cannot add more items.
     private static let limit = 100_000
 
     private var items = Deque<Item>()

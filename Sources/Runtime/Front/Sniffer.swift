@@ -19,7 +19,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     private var received = ByteBuffer()
     private var timeout: HeadTimeouts.Ticket?
     private var isDecided = false
-    /// Whether any bytes have arrived. With TLS, the handshake is then complete.
+    /// Whether this handler has received any bytes. On a TLS connection, true means that the handshake is complete.
     private(set) var hasInput = false
     /// Whether another handler has taken over the connection.
     private var isReplaced = false
@@ -46,8 +46,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
 
     private func ended(_ context: ChannelHandlerContext) {
-        // TLS can deliver input after the channel has closed. Ignore that input: a session for a closed channel would
-        // never end.
+        // TLS can deliver input after the channel has closed. Ignore that input. It could start a session on the closed
+        // channel, and that session would never end.
         isDecided = true
         cancelTimeout()
         if !isReplaced { loop.removeClosed(context.channel) }

@@ -22,8 +22,8 @@ final class SocketConnection: DuplexConnection {
         }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // Count requests as an estimate of the number of messages. Only the protocol adapter knows how many messages
-        // the bytes contained, but nearly every message causes exactly one request.
+        // Use the number of requests as an estimate of the number of received messages. Only the protocol adapter knows
+        // the exact number, but nearly every message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         var noOps = NoOpMessages()
@@ -31,8 +31,8 @@ final class SocketConnection: DuplexConnection {
         submit(&requests, charging: &noOps)
     }
 
-    /// Closes the sending side, and discards input for up to `closeTimeout`. A full close could cause a TCP reset, and
-    /// the client could lose the last message.
+    /// Closes only the sending side of the socket, and then discards input for up to `closeTimeout`. Closing both sides
+    /// at once could cause a TCP reset, which could make the client lose the node's last message.
     override func close(code: UInt16, _ reason: String) {
         guard stage == .open, let context, let connection else { return }
         if code == 1000 { recordEnd(because: "the client closed it") } else { recordEnd(withCode: code, reason) }

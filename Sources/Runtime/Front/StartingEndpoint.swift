@@ -4,10 +4,11 @@ import NIOCore
 import NIOHTTP1
 import NIOPosix
 
-/// Answers health checks while the node is still reading its data directory. It then hands the listening socket to the
-/// real server (``Front``), so that no connection is refused in between.
+/// Answers health checks while the node is still reading its data directory at startup. Afterwards, this endpoint hands
+/// its listening socket to the real server (``Front``), so that no connection is refused during the switch.
 ///
-/// `/healthz` is answered with 200, because the process is alive. Everything else is answered with 503 and the reason.
+/// `/healthz` is answered with 200, because the process is alive. Every other request gets 503, with a text that says
+/// that the node is starting.
 struct StartingEndpoint: Sendable {
     /// Maximum number of connections. Further ones are closed at once.
     private static let connectionLimit = 256
@@ -46,8 +47,8 @@ struct StartingEndpoint: Sendable {
         }
     }
 
-    /// Stops answering and returns the listening socket, which the caller must close; nil if the socket cannot be
-    /// duplicated.
+    /// Stops answering, and returns a duplicate of the listening socket. The caller must close the duplicate. Returns
+    /// nil if the socket cannot be duplicated.
     func handOver() async throws -> NIOBSDSocket.Handle? {
         let channel = channel
         let socket = try await channel.eventLoop.submit {
@@ -66,8 +67,8 @@ struct StartingEndpoint: Sendable {
     }
 }
 
-/// Answers one request and closes the connection, so that the client's next request can reach the real server once it
-/// has started.
+/// Answers one request and closes the connection. The client must then reconnect for its next request, and so reaches
+/// the real server as soon as that server is running.
 private final class StartingAnswer: ChannelInboundHandler {
     typealias InboundIn = HTTPServerRequestPart
     typealias OutboundOut = HTTPServerResponsePart

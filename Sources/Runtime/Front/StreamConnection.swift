@@ -12,7 +12,7 @@ import NIOCore
 /// fail, the response is an error status instead.
 final class StreamConnection: ClientConnection {
     private let stream: any StreamDialect
-    /// The head of the response; nil once it is written.
+    /// The number of replies that the broker still owes for the stream's initial requests, such as its subscriptions.
     private var head: [UInt8]?
     /// The number of initial requests that have not been answered yet.
     private var unanswered = 0
@@ -24,7 +24,7 @@ final class StreamConnection: ClientConnection {
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
 
-    /// - Parameter fields: additional header lines, which are also added to error responses.
+    /// - Parameter fields: additional header lines for the response, whether it is a stream or an error.
     init(stream: any StreamDialect, loop: FrontLoop, fields: [String], opening: ClientOpening) {
         self.stream = stream
         refusalFields = fields
@@ -88,7 +88,7 @@ final class StreamConnection: ClientConnection {
             }
         }
         perform(steps)
-        // Send the response once all subscriptions are active or refused.
+        // Send the buffered response once every subscription has either succeeded or been refused.
         if unanswered == 0 { releaseOutput() }
     }
 

@@ -2,7 +2,8 @@ import Broker
 import Model
 import Synchronization
 
-/// A command from an HTTP endpoint that produces several replies. To get each reply after the first, call ``more()``.
+/// Runs a broker command with several replies on behalf of an HTTP endpoint. The first reply arrives automatically;
+/// call ``more()`` to request each further one.
 final class StreamedCall: Sendable {
     /// The replies. The stream holds at most one unread reply at a time.
     private let replies: AsyncStream<Reply>

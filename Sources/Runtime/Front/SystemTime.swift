@@ -24,8 +24,8 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
     return Int64(reading.tv_sec) * 1_000_000_000 + Int64(reading.tv_nsec)
 }
 
-/// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock follows
-/// only after a delay (see ``Calendar``). Reading the time needs a lock only during that delay.
+/// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock makes
+/// the same jump only after a delay (see ``Calendar``). Except during that delay, reading the time takes no lock.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
@@ -35,8 +35,9 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// The system clock may differ from the expected time by this many milliseconds. More counts as a jump. Up to this
-    /// difference, the time is read without the lock.
+    /// The largest difference between the system clock and the expected time that does not count as a jump, in
+    /// milliseconds. The expected time is the monotonic time plus `offset`. Within this limit, reading the time takes
+    /// no lock.
     private static let drift: Int64 = 250
 
     private init() {
@@ -45,8 +46,8 @@ final class SystemCalendar: Sendable {
         calendar = Mutex(Calendar(system: system, at: steady))
     }
 
-    /// How far the system clock is ahead of this clock after a jump, in milliseconds. Negative if the system clock is
-    /// behind; 0 once this clock has followed the jump.
+    /// How many milliseconds the system clock is ahead of this clock because the system clock has jumped. Negative if
+    /// the system clock is behind; 0 once this clock has made the same jump.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

@@ -3,10 +3,11 @@ import NIOCore
 /// Allocates read buffers that are released after each read, so that idle connections need almost no memory.
 ///
 /// NIO keeps each connection's first buffer permanently. If a later read asks for a larger buffer, NIO allocates a
-/// temporary one. This allocator therefore makes the first buffer tiny, so that all later reads use temporary buffers.
+/// temporary one. This allocator makes the first buffer tiny, so that every later read asks for a larger buffer and
+/// gets a temporary one.
 ///
-/// Temporary buffers start at 1 KiB, which malloc serves from the thread's cache. The size doubles when a read fills
-/// the buffer, up to 64 KiB. The size is halved when a read fills less than a quarter of the buffer.
+/// Temporary buffers start at 1 KiB, a size that malloc serves from its per-thread cache. The size doubles when a read
+/// fills the buffer, up to 64 KiB. The size is halved when a read fills less than a quarter of the buffer.
 struct TransientReceiveAllocator: RecvByteBufferAllocator {
     static let kept = 16
     static let least = 1_024

@@ -7,7 +7,8 @@ import WebSocket
 /// Accepts or refuses requests for a WebSocket or an event stream. Checks the endpoint, the connection limits, the
 /// handshake and the credentials.
 ///
-/// It counts refusals, but the caller writes the response. Confined to its loop.
+/// The negotiator counts refusals in the loop's counters, but leaves it to the caller to write the response. Only that
+/// loop may use the negotiator.
 struct UpgradeNegotiator {
     let loop: FrontLoop
     let shared: FrontShared
@@ -16,7 +17,7 @@ struct UpgradeNegotiator {
     /// Whether the channel uses TLS.
     let isSecure: Bool
 
-    /// A request for an existing WebSocket or stream endpoint.
+    /// A request whose path matches a WebSocket endpoint or an event stream endpoint.
     struct UpgradeRequest {
         fileprivate let head: RequestHead
         fileprivate let endpoint: Endpoint
@@ -35,7 +36,8 @@ struct UpgradeNegotiator {
         case refuse(response: [UInt8], closing: Bool)
     }
 
-    /// Returns nil if the request is normal HTTP. This includes upgrades for a path without a WebSocket endpoint.
+    /// Finds the WebSocket or event stream endpoint that a request asks for. Returns nil if the request must be handled
+    /// as normal HTTP. A WebSocket upgrade also counts as normal HTTP if its path has no WebSocket endpoint.
     func upgradeRequest(_ head: RequestHead) -> UpgradeRequest? {
         guard let path = head.decodedPath else { return nil }
         guard head.asksForWebSocket else {
@@ -85,14 +87,15 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // The page's origin is not allowed. Such a page cannot use cookies or anonymous access, but it can still
-            // use a token. Accept the connection, so that the client can send a token in its first message.
+            // The request comes from a web page whose origin is not allowed. Such a page cannot use cookies or
+            // anonymous access, but it can still use a token. Accept the connection, so that the client can send a
+            // token in its first message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
             if case .originForbidden = refusal { reason = .origin }
-            // Browsers do not tell a page why an upgrade was refused, and the page would retry forever. So accept the
-            // connection and send the reason.
+            // Browsers do not tell a web page why an upgrade was refused, so the page would retry forever. Instead of
+            // refusing, accept the upgrade and send the error over the WebSocket.
             let mustExplain = dialect.explainsRefusals || head.fields["Origin"] != nil
             guard mustExplain, reason == .authentication else {
                 return refuse(reason, refusal, closing: closing)
@@ -176,8 +179,8 @@ struct UpgradeNegotiator {
             reason, reason.refusal ?? .connectionLimit, closing: true, retryAfter: delay, fields: fields)
     }
 
-    /// CORS headers that let a page of an allowed origin read the response (Fetch §3.3.3). Cookies are allowed only if
-    /// the configuration names the origin; `*` is not enough.
+    /// Returns the CORS headers that let a web page read the response, if the page's origin is allowed (Fetch §3.3.3).
+    /// The headers allow cookies only if the configuration lists that origin explicitly; `*` is not enough.
     private func crossOriginFields(_ head: RequestHead) -> [String] {
         guard let origin = head.fields["Origin"] else { return [] }
         guard loop.authentication.allows(origin: origin, host: head.fields["Host"]) else { return ["Vary: Origin"] }
@@ -229,7 +232,7 @@ extension RequestHead {
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
     }
 
-    /// Whether the client claims to be the admin console. Consoles stay connected during an operator's drain. The claim
-    /// is not verified, because a drain only moves load and is not access control.
+    /// Whether the client claims to be the admin console. Consoles stay connected when an operator drains the node. The
+    /// claim is not verified, because the purpose of a drain is to move load, not to control access.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

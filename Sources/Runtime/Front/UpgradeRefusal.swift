@@ -4,11 +4,11 @@ import WebSocket
 
 /// Responses to refused upgrades and streams.
 enum UpgradeRefusal {
-    /// A complete response with the same JSON body as in the REST API.
+    /// Builds a complete HTTP error response. Its JSON body has the same format as the errors of the REST API.
     ///
     /// - Parameters:
-    ///   - closing: whether the response announces that the connection closes.
-    ///   - delay: when the client may retry, rounded up to whole seconds.
+    ///   - closing: whether to add `Connection: close`.
+    ///   - delay: how long the client should wait before it retries. It is rounded up to whole seconds.
     ///   - fields: additional header lines.
     static func response(
         to refusal: Refusal, closing: Bool, retryAfter delay: Duration = pause, fields: [String] = []
@@ -68,8 +68,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The error to send to the client. Nil if this reason covers several errors, in which case the caller supplies the
-    /// error.
+    /// The error to send to the client. Nil for general reasons such as `authentication`, for which the caller supplies
+    /// the specific error.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

@@ -7,14 +7,14 @@ import WebSocket
 /// A client's WebSocket connection.
 final class WebSocketConnection: DuplexConnection {
     private var assembler: MessageAssembler
-    /// Whether the client still has to authenticate. Until then, the node accepts only short messages, and processes
-    /// only the authentication message.
+    /// Whether the client still has to authenticate. While this is true, the node accepts only short messages, and
+    /// processes only the authentication message.
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Input that is postponed to let other connections run. This happens when the connection has reached its
-    /// decompression limit (``inflatedPerTurn``), or when the client has sent many messages that give the broker no
-    /// work (``NoOpMessages``).
+    /// Received bytes that will be decoded later, so that other connections can run first. Input is postponed when the
+    /// connection has reached its decompression limit (``inflatedPerTurn``), or when the client has sent many no-op
+    /// messages, such as empty or invalid ones (``NoOpMessages``).
     private var postponed: [UInt8] = []
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?
@@ -61,7 +61,7 @@ final class WebSocketConnection: DuplexConnection {
             guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
-                // Wait twice the usual pause, so that connections that postponed their input earlier go first.
+                // Wait twice the usual pause. This gives priority to connections whose input is already postponed.
                 return decodePostponed(at: .now() + Self.turnPause * 2)
             }
             guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...]), &noOps) else { return }
@@ -121,10 +121,11 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// How many decompressed bytes may accumulate before the messages are processed: 64 KiB, the maximum size of a
-    /// read. This bounds the memory that one read can use.
+    /// The limit for decompressed bytes that wait to be processed: 64 KiB, the same as the largest socket read. At this
+    /// limit, decoding pauses until the messages are processed. This bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
-    /// How many messages and control frames are processed together. One read can contain more than 10,000.
+    /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
+    /// contain more than 10,000 of them.
     private static let eventsAtOnce = 512
 
     private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {
@@ -239,7 +240,8 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: The end
 
-    /// Sends a ping, or closes the connection if the client has been silent for `pongTimeout` since an earlier ping.
+    /// Sends a ping. If the client has sent nothing for `pongTimeout` after an earlier ping, closes the connection
+    /// instead.
     override func ping() {
         // Skip the ping while reading is paused, because the node would not see the pong.
         guard stage == .open, !isHeld, !isMoving else { return }
@@ -255,7 +257,8 @@ final class WebSocketConnection: DuplexConnection {
 
     override var answersPings: Bool { true }
 
-    /// This ping does not count towards `pongTimeout`, because it is sent outside the regular ping schedule.
+    /// Sends an extra ping that carries `number`, outside the regular ping schedule. `pongTimeout` does not apply to
+    /// this ping.
     override func ping(_ number: UInt64) {
         var frame: [UInt8] = []
         FrameEncoder.ping(withUnsafeBytes(of: number.bigEndian, Array.init), into: &frame)
@@ -292,7 +295,7 @@ final class WebSocketConnection: DuplexConnection {
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
         discardBacklog()
         if stage == .open { writeClose(code, "") }
-        // The channel may still have unsent output. Give it up to `closeTimeout` to finish.
+        // The channel may still have unsent output. Wait for it to be sent, but no longer than `closeTimeout`.
         closeAfterWrites()
     }
 

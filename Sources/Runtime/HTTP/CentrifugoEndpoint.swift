@@ -10,7 +10,8 @@ struct CentrifugoEndpoint: Sendable {
     let rest: RESTEndpoint
 
     static let paths = Set(CentrifugoCall.methods.map { "/api/\($0)" })
-    /// How many commands of a broadcast the event loop runs at a time.
+    /// The maximum number of commands that are passed to the event loop at once. A large broadcast is split into
+    /// batches of this size.
     private static let commandsPerTurn = 500
 
     func addRoutes(to router: Router<RoostContext>) {

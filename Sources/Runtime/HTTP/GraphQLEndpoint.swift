@@ -17,7 +17,8 @@ struct GraphQLEndpoint: Sendable {
     }
 
     /// Answers a GraphQL request. An invalid request gets 400 if the client accepts `application/graphql-response+json`
-    /// (GraphQL over HTTP §6.4). Older clients look only at `errors`, so they get 200.
+    /// (GraphQL over HTTP §6.4). Other clients get 200 even for an invalid request, because they look only at `errors`
+    /// in the body.
     private func answer(_ request: Request, _ context: RoostContext) async -> Response {
         let isNewer = request.headers[values: .accept].contains { $0.contains("application/graphql-response+json") }
         let type = isNewer ? "application/graphql-response+json; charset=utf-8" : "application/json; charset=utf-8"

@@ -62,7 +62,8 @@ struct HTTPServing: Sendable {
             let asked = Request(head: head, body: request.body)
             let response = try await responder.respond(to: asked, context: context)
             guard response.status == .notFound, response.headers[.contentType] == nil else { return response }
-            // The router answers 404 without a body, even if the path exists and supports other methods.
+            // The router answers 404 without a body both for an unknown path and for a known path with an unsupported
+            // method. The second case must be a 405.
             if let methods = HTTPPaths.methods(at: request.uri.path) {
                 let message = "\(request.method) is not supported here; use \(methods)"
                 return .json(
@@ -78,8 +79,8 @@ struct HTTPServing: Sendable {
         }
     }
 
-    /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). A load balancer may
-    /// send a request to any node.
+    /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). This can happen
+    /// behind a load balancer, which may send a request to any node.
     private func refusalIfMisdirected(_ request: Request) -> Response? {
         let own = rest.services.identity
         guard request.uri.path.hasPrefix("/api/v1/"), let node = request.query("node"), node != own.name,
@@ -112,14 +113,14 @@ struct HTTPServing: Sendable {
         if response.headers[.contentSecurityPolicy] == nil {
             response.headers[.contentSecurityPolicy] = "default-src 'none'; frame-ancestors 'none'"
         }
-        // RFC 6797 §7.2: the header must not be sent over plain HTTP.
+        // RFC 6797 §7.2: `Strict-Transport-Security` must not be sent over plain HTTP.
         if isSecure { response.headers[.strictTransportSecurity] = "max-age=31536000" }
         guard let origin = request.headers[.origin] else { return }
         response.headers[.vary] = response.headers[.vary].map { "\($0), Origin" } ?? "Origin"
         guard authentication.value.allows(origin: origin, host: request.head.authority) else { return }
         response.headers[.accessControlAllowOrigin] = origin
         response.headers[.accessControlAllowMethods] = "GET, POST, PUT, DELETE"
-        // Allow every header that the page asks for: unknown headers are ignored anyway (Fetch §3.3.3).
+        // Allow every request header that the browser asks for (Fetch §3.3.3). The node ignores unknown headers anyway.
         let wanted = request.headers[.accessControlRequestHeaders].flatMap { $0.utf8.count <= 1_024 ? $0 : nil }
         response.headers[.accessControlAllowHeaders] = wanted ?? "Authorization, Content-Type, Last-Event-ID"
         // Allow cookies only if the configuration lists this origin by name. `*` is not enough.

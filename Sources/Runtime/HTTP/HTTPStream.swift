@@ -10,15 +10,17 @@ protocol HTTPStreamCarrier: AnyObject {
     /// The HTTP handlers are ready for more input.
     func streamWantsToRead()
     func streamCloses(_ mode: CloseMode, promise: EventLoopPromise<Void>?)
-    /// A final (not an interim) response has been written completely.
+    /// Called when a response has been written completely. Interim (1xx) responses do not count.
     func streamEndedResponse()
 }
 
-/// A virtual channel for the HTTP side of a connection. It can close while the connection continues as a WebSocket.
+/// A virtual channel that carries the HTTP traffic of a connection. After an upgrade to WebSocket, this channel can
+/// close while the real connection stays open.
 ///
 /// Hummingbird, the HTTP server library, runs one task per channel, and the task ends only when the channel closes. If
 /// Hummingbird used the connection's real channel, the task and its memory would remain for the lifetime of the
-/// WebSocket. This channel has no socket: ``HTTPRelay`` in the connection's pipeline forwards the bytes.
+/// WebSocket. This channel has no socket. Instead, ``HTTPRelay`` passes the bytes between the real channel and this
+/// one.
 final class HTTPStream: Channel, ChannelCore {
     let allocator = ByteBufferAllocator()
     let eventLoop: any EventLoop
@@ -78,11 +80,11 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.read() }
     }
 
-    /// Registers a streamed call, to be cancelled when the connection closes. Otherwise the call would not notice a
-    /// disconnect until its next write.
+    /// Registers a streamed call, so that it is cancelled when the connection closes. Otherwise the call would not
+    /// notice a disconnect until its next write.
     ///
-    /// A connection answers one request at a time, so only the latest call is stored. This avoids callbacks on
-    /// ``closeFuture``, which would pile up with each request.
+    /// A connection answers one request at a time, so it is enough to store the latest call. Adding a callback to
+    /// ``closeFuture`` for each call would be worse, because the callbacks would pile up until the connection closes.
     func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call
@@ -106,11 +108,11 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed) }
     }
 
-    /// Signals that the client has closed its sending side.
+    /// Starts a timer that cancels the streamed response after `halfClosedLimit`. Called when the client has closed its
+    /// sending side.
     ///
-    /// Usually the client has in fact closed the whole connection. The node would notice that only at its next write,
-    /// and a query may run for a long time without writing. To avoid useless work, a streamed response is cancelled
-    /// after `halfClosedLimit`.
+    /// Such a client has usually closed the whole connection, so nobody will read the response. Without the timer, the
+    /// node would notice that only at its next write, and a query may run for a long time without writing.
     func startHalfClosedTimer() {
         guard isActive else { return }
         eventLoop.assumeIsolated().scheduleTask(in: halfClosedLimit.timeAmount) { [weak self] in self?.cancelCall() }
@@ -135,7 +137,7 @@ final class HTTPStream: Channel, ChannelCore {
             pipeline.fireChannelUnregistered()
         }
         call.withLock { $0.take() }?.close()
-        // Deferred, because a handler of this pipeline may be on the call stack.
+        // Remove the handlers later, because one of them may be on the call stack right now.
         eventLoop.execute {
             self.removeHandlers(pipeline: self.pipeline)
             self.closing.succeed()
@@ -197,7 +199,7 @@ final class HTTPStream: Channel, ChannelCore {
         promise?.fail(ChannelError.operationUnsupported)
     }
 
-    // Handlers have already processed everything that reaches the end of the pipeline.
+    // The handlers have already processed any data or error that reaches the end of the pipeline, so ignore it.
 
     func channelRead0(_ data: NIOAny) {}
 

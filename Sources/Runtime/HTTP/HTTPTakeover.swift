@@ -3,7 +3,7 @@ import Logging
 import NIOCore
 import Synchronization
 
-/// Hands connections to Hummingbird's HTTP/1 channel, and counts those that are being served.
+/// Hands connections to Hummingbird, the HTTP server library, and counts how many of them it is still serving.
 struct HTTPTakeover: Sendable {
     private let http: HTTP1Channel
     private let logger: Logger
@@ -34,8 +34,8 @@ struct HTTPTakeover: Sendable {
     /// The number of connections that are being served.
     var servedCount: Int { served.count }
 
-    /// Waits until all served connections have ended. Call it only after all connections were closed and no new ones
-    /// can arrive.
+    /// Waits until Hummingbird has finished serving all connections. Before calling this, stop accepting connections
+    /// and close the existing ones.
     func finished() async { await served.finished() }
 }
 

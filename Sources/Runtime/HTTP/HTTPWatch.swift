@@ -4,8 +4,8 @@ import NIOHTTP1
 import NIOHTTPTypes
 
 /// Enforces the timeouts of one HTTP connection. Closes the connection if it is idle, if a request does not arrive in
-/// time, or if the client stops reading a response. Also answers requests whose head is too large (431). Confined to
-/// its event loop.
+/// time, or if the client stops reading a response. Also answers with 431 if a request head is too large. Only the
+/// connection's event loop may use this handler.
 final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
     typealias InboundIn = HTTPRequestPart
     typealias InboundOut = HTTPRequestPart

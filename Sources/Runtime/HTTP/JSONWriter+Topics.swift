@@ -61,7 +61,7 @@ extension JSONWriter {
         if let value { unsigned(value) } else { null() }
     }
 
-    /// Writes a cursor as an object of partitions and offsets.
+    /// Writes a cursor as an object that maps each partition to an offset.
     mutating func cursor(_ cursor: Cursor) {
         beginObject()
         for (partition, offset) in cursor.sorted {
@@ -106,7 +106,8 @@ extension JSONWriter {
         endObject()
     }
 
-    /// Writes a page of rows, ordered by their last change, and the cursor after the last of them.
+    /// Writes a page of table rows, ordered by each row's last change. Also writes the cursor that points after the
+    /// last row.
     mutating func rows(_ page: TopicPage) {
         beginObject()
         key("rows")

@@ -3,8 +3,8 @@ import Dispatch
 import Model
 import Synchronization
 
-/// Checks passwords, one at a time on a dedicated thread, because each check takes 32 MiB and a noticeable fraction of
-/// a second.
+/// Checks passwords. Each check needs 32 MiB of memory and a noticeable fraction of a second, so the checks run one at
+/// a time on a dedicated thread.
 ///
 /// The number of waiting logins is bounded, in total and for each address. An address that sends wrong passwords must
 /// wait between attempts (``LoginThrottle``).
@@ -46,7 +46,8 @@ final class LoginService: Sendable {
         name: String, password: String, from address: NetworkAddress?
     ) async throws(Failure) -> (token: String, expiry: WallTime) {
         let wrong = Failure.refused(.authenticationFailed("user or password is wrong"))
-        // No user can have an invalid name. Refuse it here, so that the throttle never stores arbitrarily long names.
+        // An invalid name cannot belong to any user. Refuse it before it reaches the login throttle, which would
+        // otherwise store names of any length.
         guard UserFile.isValid(name: name) else { throw wrong }
         let address = address?.subscriber
         try beginAttempt(name, address, at: clock().monotonic)
@@ -65,8 +66,8 @@ final class LoginService: Sendable {
         }
     }
 
-    /// Checks a password and returns a token, like ``token(name:password:from:)``. If the login is throttled, the
-    /// result is a plain refusal without a retry delay. This is for protocols that cannot tell a client when to retry.
+    /// Like ``token(name:password:from:)``, but for protocols that cannot tell a client when to retry. A throttled
+    /// login gets a plain refusal, without a retry delay.
     func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
         do throws(Failure) {
             return .success(try await token(name: name, password: password, from: address).token)

@@ -22,10 +22,11 @@ struct PagesEndpoint: Sendable {
         return files
     }()
 
-    /// The files are compressed once, at the first request for any of them.
+    /// The files in both plain and gzip form. All files are compressed once, when the first one is requested.
     private static let prepared = files.mapValues(StaticFile.init)
 
-    /// Answers a request for a built-in file: with 304 if the client has the file, otherwise with gzip if possible.
+    /// Answers a request for a built-in file. Returns 304 if the client's cached copy is current. Otherwise returns the
+    /// file, compressed with gzip if the client accepts that.
     static func response(to request: Request, path: String, type: String, _ headers: HTTPFields = [:]) -> Response {
         guard let file = prepared[path] else { preconditionFailure("\(path) is not built into the program") }
         var headers = headers

@@ -7,9 +7,9 @@ import NIOCore
 
 /// `POST /api/v1/query`: runs one SQL query and streams its result.
 ///
-/// The response is `{"success":true,"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null}}`. If a limit
-/// ended the query early, `limit` is a sentence that describes it. If the query fails after the first rows, the
-/// response ends with `"success":false` and `"error"` instead of `limit`.
+/// The response is `{"success":true,"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null}}`. If the query
+/// stopped early because it reached a limit, `limit` contains a sentence that describes that limit. If the query fails
+/// after the first rows were sent, the response has no `limit`, and ends with `"success":false` and `"error"`.
 struct QueryEndpoint {
     let query: Query
     let principal: Principal
@@ -64,7 +64,7 @@ private struct QueryText {
         }
     }
 
-    /// Ends the JSON text with an error, because the replies stopped before the result was complete.
+    /// Ends the JSON text with an error. Used when the broker's replies stop before the query's result is complete.
     mutating func endIncomplete() -> [UInt8] {
         end(refusal: .internal("the query ended before its result was complete"))
     }

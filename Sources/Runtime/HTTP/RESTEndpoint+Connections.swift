@@ -27,8 +27,8 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // The event loop ends its list early if the page is full, or if it has examined the maximum number of
-            // connections. In that case, stop here; the client can continue from `next`.
+            // An event loop stops searching if the page is full, or if it has examined the maximum number of
+            // connections. In that case, end the response here. The client can request the rest, starting at `next`.
             if !isOver { break }
         }
         let next = position.loop < ports.count ? position.description : nil
@@ -129,7 +129,7 @@ extension RESTEndpoint {
         }
     }
 
-    /// If the user may not disconnect clients, records the attempt in the audit log and throws a refusal.
+    /// Checks that the user may disconnect clients. If not, records the attempt in the audit log and throws a refusal.
     private func authorizeDisconnecting(_ object: String, _ request: Request, _ context: RoostContext) async throws {
         do {
             _ = try await operatorName(request, context)

@@ -5,11 +5,11 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `POST /api/v1/dead-letters/{topic}`: publishes dead letters to their original topic again. Requires the right to
-/// read the dead letters and to publish to the topic.
+/// `POST /api/v1/dead-letters/{topic}`: republishes dead letters to their original topic. Requires the right to read
+/// the dead letters and to publish to the original topic.
 extension RESTEndpoint {
-    /// The number of messages that are published at once and synced together. It is well below a session's limit on
-    /// pending requests.
+    /// The number of dead letters that are published in one batch and synced to disk together. It is well below the
+    /// maximum number of pending requests that a session may have.
     private static let batchSize = 50
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {
@@ -89,9 +89,10 @@ extension RESTEndpoint {
         }
     }
 
-    /// The command that publishes a dead letter's message again.
+    /// Creates the command that republishes the original message of a dead letter.
     ///
-    /// - Parameter deduplicates: whether to set a message id, so that a retry cannot publish the message twice.
+    /// - Parameter deduplicates: whether to set a message id, so that repeating the HTTP request does not publish the
+    ///   message twice.
     private static func publish(_ letter: Sequenced, deduplicates: Bool) throws -> Command {
         guard let message = letter.record.message, let view = try? JSONView(parsing: message.payload),
             let topic = view["topic"]?.string, let data = view["data"]

@@ -37,8 +37,8 @@ extension RESTEndpoint {
         return .seconds(seconds)
     }
 
-    /// The response that reports whether the node is drained. `window` is the period over which clients are moved; nil
-    /// if the node is not drained.
+    /// Creates a response that says whether the node is drained. `window` is the time within which the clients are
+    /// moved to other nodes; nil if the node is not drained.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

@@ -3,7 +3,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 
-/// `POST /api/v1/cluster/purge`: frees the memory that is used for the names of deleted topics. Every node then keeps
+/// `POST /api/v1/cluster/purge`: frees memory by making every node forget the names of deleted topics. The nodes keep
 /// only a short hash of each name.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {

@@ -10,8 +10,8 @@ import Synchronization
 extension RESTEndpoint {
     /// The maximum number of topics in the response.
     private static let rankingLimit = 1_000
-    /// The number of topics that a request for `top-topics` examines per page. Between pages, the event loops and the
-    /// log serve other clients.
+    /// A `top-topics` request scans the topics in pages of this size. Between pages, the event loops and the log serve
+    /// other clients.
     private static let rankingPage = 1_000
     /// To compute message rates, the node reads each topic's statistics twice. This is the time between the two reads.
     private static let rateInterval = Duration.seconds(2)
@@ -42,7 +42,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Describes the topics that the request selects, page by page.
+    /// Goes through the topics that match the request's filters, one page at a time. Calls `body` with the descriptions
+    /// of the topics on each page.
     private func forEachPage(
         _ request: Request, _ context: RoostContext, _ body: ([TopicDescription]) -> Void
     ) async throws {
@@ -62,8 +63,8 @@ extension RESTEndpoint {
     }
 }
 
-/// Limits how many requests for `top-topics` run at once. A request that sorts by message rate keeps data about every
-/// topic in memory.
+/// Limits how many `top-topics` requests run at once. The limit is needed because a request that sorts by message rate
+/// keeps data about every topic in memory.
 final class RankingSlots: Sendable {
     private static let limit = 8
     private let used = Atomic(0)

@@ -4,8 +4,8 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `/api/v1/schedules`: users can schedule only actions that they may perform directly. They see and remove their own
-/// schedules; admins see and remove all schedules.
+/// `/api/v1/schedules`: users can schedule an action only if they have the right to perform it themselves. Users can
+/// see and remove their own schedules; admins can see and remove all schedules.
 extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {
         let visible = try await visibleSchedules(request, context)
@@ -39,7 +39,7 @@ extension RESTEndpoint {
     }
 
     /// Replaces a schedule. The old schedule is removed, and the replacement gets a new id, because ids are never
-    /// reused. The new id also keeps a pending run of the old schedule from counting as a run of the new one.
+    /// reused. This way, a pending run of the old schedule cannot be mistaken for a run of the new one.
     func changeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

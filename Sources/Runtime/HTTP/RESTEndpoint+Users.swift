@@ -6,7 +6,7 @@ import Model
 
 /// The users and roles that this node has read from its files. Requires the right to monitor.
 extension RESTEndpoint {
-    /// The maximum number of users in a response. The client continues with `after`.
+    /// The maximum number of users in a response. To get the next page, the client sets the query parameter `after`.
     private static let userPageLimit = 1_000
 
     /// `GET /api/v1/users`, sorted by name. Password hashes never leave the node.

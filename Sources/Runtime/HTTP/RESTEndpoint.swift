@@ -158,8 +158,8 @@ struct RESTEndpoint: Sendable {
 
     /// Exchanges a valid login token for a newer one.
     private func renewLogin(_ request: Request) async throws -> Response {
-        // Authenticate the request like any other. This includes the rule that only pages of an allowed origin can use
-        // the cookie.
+        // Authenticate the request like any other. In particular, a web page can use the cookie only if the page's
+        // origin is allowed.
         _ = try principal(request).get()
         let credentials = credentials(of: request)
         guard let token = credentials.token ?? credentials.cookie else { throw Refusal.authenticationRequired }
@@ -313,7 +313,7 @@ struct RESTEndpoint: Sendable {
         }
     }
 
-    /// Permanently removes a member that is dead or unreachable.
+    /// Permanently removes a dead or unreachable node from the cluster.
     private func forget(_ request: Request, _ context: RoostContext) async throws -> Response {
         _ = try principal(request).get()
         let path = request.uri.path.dropFirst("/api/v1/cluster/members/".count)
@@ -360,8 +360,8 @@ struct RESTEndpoint: Sendable {
         if let refusal = await front(of: context).refusalOfMonitoring(to: principal) { throw refusal }
     }
 
-    /// The name of the requesting user. Throws a refusal if the user may not manage the cluster. That requires the
-    /// `manage` right on the topic `$cluster`.
+    /// Returns the name of the requesting user, after checking that the user may manage the cluster. Throws a refusal
+    /// if the user lacks the `manage` right on the topic `$cluster`.
     func operatorName(_ request: Request, _ context: RoostContext) async throws -> String {
         let principal = try principal(request).get()
         if let refusal = await front(of: context).refusal(

@@ -3,9 +3,9 @@ import HummingbirdCore
 import Model
 import Synchronization
 
-/// The rate limit for the HTTP requests of one connection. WebSocket connections have the same limit, but there the
-/// node delays requests that exceed it. Over HTTP, the node refuses them instead, because the client is waiting for a
-/// response and can retry.
+/// The rate limit for the HTTP requests of one connection. The same limit applies to WebSocket connections, where the
+/// node delays excess requests. Over HTTP, the node refuses excess requests instead, because the client is waiting for
+/// a response and can retry.
 final class RequestBudget: Sendable {
     private let bucket: Mutex<TokenBucket>
 
@@ -15,8 +15,8 @@ final class RequestBudget: Sendable {
 
     /// Counts one request against the limit.
     ///
-    /// - Returns: nil if the request is within the limit; otherwise the time after which to retry. A refused request is
-    ///   not counted.
+    /// - Returns: nil if the request is within the limit. Otherwise, the request is not counted, and the result is how
+    ///   long the client must wait before it retries.
     func charge(at now: MonotonicTime) -> Duration? {
         bucket.withLock { bucket in bucket.tryAcquire(at: now) ? nil : bucket.nextToken - now }
     }

@@ -3,7 +3,7 @@ import Dialects
 import JSON
 import Model
 
-/// Parses REST requests into commands. Throws a refusal that names the invalid field.
+/// Parses REST requests into commands. If a field is invalid, the functions throw a refusal with that field's name.
 enum RequestReading {
     static func object(_ body: [UInt8]) throws(Refusal) -> JSONView {
         do {
@@ -94,8 +94,8 @@ enum RequestReading {
         return history
     }
 
-    /// Creates the command that lists a table's rows. It starts at `since`, or at the oldest change if `since` is
-    /// missing.
+    /// Creates the command that lists a table's rows in the order of their last change. The list starts at the query
+    /// parameter `since`, or at the beginning if `since` is missing.
     static func rows(_ table: TopicName, query: (String) -> String?) throws(Refusal) -> Command {
         var rows = try page(of: table, query: query)
         rows.since = rows.since ?? .beginning
@@ -115,7 +115,8 @@ enum RequestReading {
         do { return try TopicFilter(text) } catch { throw .invalidMessage("\(error)") }
     }
 
-    /// Parses `since`: `beginning`, `last:N`, an ISO 8601 time, or a cursor as a JSON object or as compact text.
+    /// Parses the query parameter `since`. Its value is `beginning`, `last:N`, an ISO 8601 time, or a cursor. A cursor
+    /// can be written as a JSON object or as compact text.
     static func start(_ text: String) throws(Refusal) -> ReadStart {
         if text == "beginning" { return .beginning }
         if text.hasPrefix("last:") {
@@ -163,8 +164,8 @@ enum RequestReading {
 
     /// The maximum time to live in milliseconds: 100 years, as in all protocols.
     private static let maximumTimeToLive: UInt64 = 3_155_760_000_000
-    /// The maximum retention limit: 2⁵³, the largest integer that JavaScript represents exactly. `/live` has the same
-    /// limit.
+    /// The largest allowed value for a retention limit: 2⁵³, up to which JavaScript represents all integers exactly.
+    /// The `/live` endpoint has the same maximum.
     private static let maximumRetention: UInt64 = 1 << 53
 
     private static func permission(_ body: JSONView) throws(Refusal) -> PermissionMask? {

@@ -6,7 +6,8 @@ package struct StaticFile: Sendable {
     package let plain: ByteBuffer
     /// The content in the gzip format (RFC 1952).
     package let gzipped: ByteBuffer
-    /// A checksum and the length of the content, in quotes. It is the same on all nodes with the same version.
+    /// The `ETag` value without its `W/` prefix: the content's checksum and length, in quotes. It is the same on all
+    /// nodes that run the same version of Roost.
     private let opaqueTag: String
 
     package init(_ content: [UInt8]) {
@@ -16,7 +17,8 @@ package struct StaticFile: Sendable {
         opaqueTag = "\"\(String(checksum, radix: 16))-\(String(content.count, radix: 16))\""
     }
 
-    /// The value of `ETag`. It is weak, so that it is valid with and without compression (RFC 9110 §8.8.1).
+    /// The value of `ETag`. It is a weak tag, so that the same tag is valid for the plain and the gzipped content (RFC
+    /// 9110 §8.8.1).
     package var entityTag: String { "W/" + opaqueTag }
 
     /// Whether the client already has this content, according to the value of `If-None-Match` (RFC 9110 §13.1.2).
@@ -52,14 +54,15 @@ package struct StaticFile: Sendable {
         let stream = UnsafeMutablePointer<z_stream>.allocate(capacity: 1)
         stream.initialize(to: z_stream())
         defer { stream.deallocate() }
-        // Adding 16 to the window size selects the gzip format. The levels are zlib's defaults.
+        // Adding 16 to the window size selects the gzip format. The compression level (6) and the memory level (8) are
+        // zlib's defaults.
         let code = roost_deflate_init(stream, 6, 15 + 16, 8)
         precondition(code == Z_OK, "out of memory")
         defer { _ = deflateEnd(stream) }
         let room = Int(deflateBound(stream, UInt(content.count)))
         return content.withUnsafeBufferPointer { source in
             [UInt8](unsafeUninitializedCapacity: room) { target, count in
-                // zlib only reads through this pointer.
+                // Casting to a mutable pointer is safe, because zlib only reads the input.
                 stream.pointee.next_in = UnsafeMutablePointer(mutating: source.baseAddress)
                 stream.pointee.avail_in = UInt32(source.count)
                 stream.pointee.next_out = target.baseAddress

@@ -22,9 +22,9 @@ final class ClientLoops: Sendable {
     }
 
     /// Tells all loops that the records up to this local sequence number are synced. The loops then answer the
-    /// publishers waiting for `stored`.
+    /// publishers that wait for a `stored` ack.
     ///
-    /// - Returns: whether a publisher on any loop waits for `replicated`.
+    /// - Returns: whether a publisher on any loop waits for a `replicated` ack.
     func reportDurable(through sequence: UInt64) -> Bool {
         let all = all
         for port in all { port.durable(through: sequence) }
@@ -37,12 +37,12 @@ final class ClientLoops: Sendable {
         for port in all { port.replicated(through: sequence) }
     }
 
-    /// Tells all loops who joined, left, changed their state, or started or stopped typing.
+    /// Passes presence events to all loops: a user joined, left, changed state, or started or stopped typing.
     func reportPresence(_ events: [PresenceEvent]) {
         for port in all { port.presenceChanged(events) }
     }
 
-    /// Tells all loops which nodes are alive, and which of them are unreachable.
+    /// Tells all loops which other nodes are considered running, and which of those are currently unreachable.
     func reportPeers(_ peers: LivingPeers) {
         for port in all { port.peersChanged(peers) }
     }

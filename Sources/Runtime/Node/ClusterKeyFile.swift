@@ -2,11 +2,11 @@ import Foundation
 
 /// Reads and creates the file with the cluster key.
 enum ClusterKeyFile {
-    /// The key file in the data directory, used if the configuration names none.
+    /// The name of the default key file in the data directory. It is used if no key file is configured.
     static let name = "cluster.key"
 
-    /// Reads the configured key files. If there are none, reads the key file in the data directory, or creates it with
-    /// a random key.
+    /// Reads the configured key files. If none are configured, reads `cluster.key` in the data directory. If that file
+    /// does not exist, creates it with a random key.
     static func load(_ configuration: NodeConfiguration) throws -> ClusterKeyRing {
         let paths = configuration.clusterKeyFiles
         if !paths.isEmpty {

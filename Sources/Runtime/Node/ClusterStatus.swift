@@ -24,7 +24,7 @@ package struct ClusterStatus: Sendable, Equatable {
         package let boot: Boot?
         package let gossip: HostPort?
         package let bus: HostPort?
-        /// The addresses for clients, without and with TLS.
+        /// The addresses at which clients connect: `listen` without TLS, and `tlsListen` with TLS.
         package let listen: HostPort?
         package let tlsListen: HostPort?
         /// How many of this node's records the member has not confirmed yet. 0 for this node; nil if this node was
@@ -78,7 +78,7 @@ extension ClusterSummary {
 }
 
 extension ClusterStatus {
-    /// The client addresses of the other members that are alive.
+    /// The addresses at which clients can connect to the other members. Only members in the state `alive` are included.
     var alternativeAddresses: [String] {
         members.filter { $0.id != identity.id && $0.state == "alive" }.compactMap { $0.listen?.description }
     }

@@ -12,19 +12,21 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void)
     /// Reads the ring buffer of a memory topic for a peer.
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
-    /// Passes records recovered from peers to the log.
+    /// Repairs the local log with records that were fetched from peers.
     func restore(_ records: [Record])
     /// Tells the log whether the peers could supply the records of a damaged range.
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
-    /// Answers the publishers waiting for `replicated`, up to this local sequence number.
+    /// Sends `replicated` acks to the waiting publishers, for all records up to this local sequence number.
     func reportReplicated(through sequence: UInt64)
-    /// Tells every client event loop who joined, left, changed their state, or started or stopped typing.
+    /// Passes presence events to every client event loop: a user joined, left, changed state, or started or stopped
+    /// typing.
     func reportPresence(_ events: [PresenceEvent])
-    /// Tells every client event loop which nodes are alive, and which of them are unreachable.
+    /// Tells every client event loop which other nodes are considered running, and which of those are currently
+    /// unreachable.
     func reportPeers(_ peers: LivingPeers)
-    /// Delivers a message that one event loop has sent to another. `loop` is the receiving loop on this node.
+    /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
     ///
-    /// If `peer` is nil, the message could not be sent and is being returned. `loop` is then the loop that sent it.
+    /// If `peer` is nil, the call instead returns an undeliverable message to `loop`, which originally sent it.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Reports the oldest version of the inter-node wire format that a living member uses.
     func reportLowestWireVersion(_ version: UInt8)
@@ -48,14 +50,14 @@ package final class ControlDriver: Sendable {
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
-        /// Records that were queued after the last element of `inputs`. They are later combined into one input, so that
-        /// peers get them in one frame.
+        /// Records that are newer than everything in `inputs`. They are collected here and later become a single input,
+        /// so that peers get them in one frame.
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
         /// Whether any connected peer needs this node's records.
         var hasLanes = false
-        /// Whether a sync notification was queued without waking the loop.
+        /// Whether a `.synced` input (records are now on disk) was queued without waking the control loop.
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
@@ -81,8 +83,8 @@ package final class ControlDriver: Sendable {
             return exchange(&inputs, with: [])
         }
 
-        /// Notes that the loop needs a wakeup, if `isUrgent` is true. Returns true if the caller must wake the loop,
-        /// and false if no wakeup is needed or one is already pending.
+        /// Requests a wakeup of the control loop if `isUrgent` is true. Returns true if the caller must now wake the
+        /// loop. Returns false if `isUrgent` is false or a wakeup is already pending.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
             guard isUrgent, !isWakeRequested else { return false }
             isWakeRequested = true
@@ -133,7 +135,7 @@ package final class ControlDriver: Sendable {
     /// Sets the host and processes the inputs that are queued already.
     package func start(_ host: any ControlPlaneHost) {
         loop.execute {
-            // This thread allocates the records that arrive from peers.
+            // Grow this thread's heap in advance, because the records from peers are allocated here.
             reserveHeap()
             self.core.value.host = host
             self.drain()
@@ -170,8 +172,8 @@ package final class ControlDriver: Sendable {
 
     /// Reports that all records up to a local sequence number are durable.
     ///
-    /// The control loop is woken only if `isAwaited` is true or a peer is connected. Otherwise the notification stays
-    /// queued until the next input arrives or ``wakeForPendingSync()`` is called.
+    /// The control loop is woken only if a peer is connected or a publisher waits for this sync (`isAwaited`).
+    /// Otherwise the notification stays queued until the next input arrives or ``wakeForPendingSync()`` is called.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
             inbox.append([.synced(through: sequence)])
@@ -189,8 +191,8 @@ package final class ControlDriver: Sendable {
 
     package func wake() { loop.execute { self.drain() } }
 
-    /// Tells the other nodes which topics an event loop starts or stops subscribing to. Calls `confirmed` when every
-    /// reachable member has acknowledged the change.
+    /// Tells the other nodes which topic filters an event loop has subscribed to or unsubscribed from. Calls
+    /// `confirmed` when every reachable member has acknowledged the change.
     package func interested(
         loop: Int, id: UInt64, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void
     ) {
@@ -272,7 +274,8 @@ package final class ControlDriver: Sendable {
         updateHasLanes()
     }
 
-    /// Records whether any peer is connected. New records wake the loop at once only while a peer is connected.
+    /// Updates the inbox's `hasLanes` flag, which says whether any peer is connected. While the flag is set, new
+    /// records wake the loop at once.
     private func updateHasLanes() {
         let hasLanes = core.value.plane.hasLanes()
         let isLate = inbox.withLock { inbox in
@@ -419,7 +422,7 @@ extension ControlPlane.Input {
         }
     }
 
-    /// Converts a gossip event. Returns nil for events that concern only operators.
+    /// Converts a gossip event. Returns nil for `.refused`, which is only logged for the operator.
     init?(_ event: GossipEvent) {
         switch event {
         case .met(let node, let boot, let hostPort): self = .met(node, boot: boot, at: hostPort)

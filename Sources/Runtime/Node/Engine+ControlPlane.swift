@@ -2,7 +2,7 @@ import Clustering
 import Journal
 import Model
 
-/// Carries out the control plane's requests to the rest of the node.
+/// Executes the requests that the control plane makes, such as reading the log or notifying the event loops.
 extension Engine: ControlPlaneHost {
     package func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void) {
         log.scan(read) { [logger] result in

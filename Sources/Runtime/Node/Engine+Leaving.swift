@@ -3,7 +3,7 @@ import Clustering
 import Model
 
 extension Engine {
-    /// How long the other members may take to copy this node's data. On timeout, the node remains a member.
+    /// How long a leaving node waits for the other members to copy its data. On timeout, the node remains a member.
     static let handOverTimeout: Duration = .seconds(60)
     /// How long the other members may take to confirm that this node has left.
     private static let departureTimeout: Duration = .seconds(10)
@@ -21,8 +21,8 @@ extension Engine {
         return await refusalOfOldVersions()
     }
 
-    /// Stops accepting messages, and waits until every living member holds all of this node's data. Returns a refusal
-    /// on timeout.
+    /// Prepares this node to leave the cluster: stops accepting messages, and waits until every living member holds all
+    /// of this node's data. Returns an error on timeout.
     func handOver() async -> Refusal? {
         ledger.setClosed("this node is leaving the cluster: use another one")
         control.post(.leaving)

@@ -3,7 +3,8 @@ import Clustering
 import Model
 
 extension Engine {
-    /// How long this node may take to sync a removal before the request fails.
+    /// How long a request to remove a member waits for the removal record to reach this node's disk. On timeout, the
+    /// request fails.
     private static let removalTimeout: Duration = .seconds(10)
 
     package func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal> {

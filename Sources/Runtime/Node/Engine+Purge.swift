@@ -4,10 +4,10 @@ import Model
 
 /// Purges the names of deleted topics, on an operator's request or when too many have accumulated.
 extension Engine {
-    /// The cluster purges the names of deleted topics automatically once there are this many. That many names use about
-    /// 4 MB of memory.
+    /// When this many names of deleted topics have accumulated, the cluster purges them automatically. At this limit,
+    /// the names use about 4 MB of memory.
     private static let deletedNameLimit = 10_000
-    /// How long this node may take to sync the purge record.
+    /// How long a purge request waits for the purge record to reach this node's disk.
     private static let purgeLimit: Duration = .seconds(10)
 
     package func forgetDeletedNames(user: String) async -> Result<Int, Refusal> {

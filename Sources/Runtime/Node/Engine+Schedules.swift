@@ -3,7 +3,7 @@ import Clustering
 import Model
 
 extension Engine {
-    /// How long this node may take to sync a change to schedules.
+    /// How long a request to change a schedule waits for the change to reach this node's disk.
     private static let storeTimeout: Duration = .seconds(10)
 
     package func schedules() -> [Schedule] { ledger.read { $0.registry.liveSchedules } }

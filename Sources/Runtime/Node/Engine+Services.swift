@@ -78,9 +78,9 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Delivers a message that one event loop has sent to another. `loop` is the receiving loop on this node.
+    /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
     ///
-    /// If `peer` is nil, the message could not be sent and is being returned. `loop` is then the loop that sent it.
+    /// If `peer` is nil, the call instead returns an undeliverable message to `loop`, which originally sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
@@ -241,7 +241,7 @@ extension ClusterStatus.Member {
             isConnected: member.id == own || lane?.isConnected ?? false, wireVersion: lane?.version)
     }
 
-    /// Describes a member that is recorded as part of the cluster, but that gossip knows nothing about.
+    /// Describes an absent member: the registry lists it, but the membership protocol (gossip) does not know it.
     init(absent id: NodeID, name: String) {
         self.init(
             id: id, name: name, state: "absent", incarnation: 0, boot: nil, gossip: nil, bus: nil, listen: nil,

@@ -7,7 +7,8 @@ import NIOCore
 import NIOPosix
 import Synchronization
 
-/// Everything in a node except the client side: log, sequencer, control plane and links to peers.
+/// The core of a node: the log, the sequencer, the control plane and the links to peers. It does not include the code
+/// that serves clients.
 package final class Engine: Sendable {
     package let identity: NodeIdentity
     let settings: EngineSettings
@@ -168,7 +169,7 @@ package final class Engine: Sendable {
     /// Stops the engine. First waits up to `timeout` for peers to receive everything that was sent to them.
     package func stop(timeout: Duration) async {
         counting.withLock { $0?.cancel() }
-        // The runner has a strong reference to the engine, so release it.
+        // Release the schedule runner to break the reference cycle between it and the engine.
         runner.withLock { runner in
             runner?.stop()
             runner = nil

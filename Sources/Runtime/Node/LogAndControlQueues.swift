@@ -1,13 +1,12 @@
 import Model
 import Synchronization
 
-/// The queues of the log thread and the control plane, which receive every sequenced record.
+/// Passes every sequenced record to two queues: the log thread's and the control plane's.
 ///
 /// The ledger and the control plane depend on each other, so they are set up in three steps:
 ///
-/// 1. Create the ledger with this object.
-/// 2. Create the control plane.
-/// 3. Call ``connect(log:control:)``. No record may be sequenced before this call.
+/// 1. Create the ledger, and pass this object as its `queues`. 2. Create the control plane. 3. Call
+/// ``connect(log:control:)``. No record may be sequenced before this call.
 final class LogAndControlQueues: RecordQueues {
     private let state = Mutex(State())
 

@@ -3,7 +3,8 @@ import Logging
 import Model
 import Synchronization
 
-/// Forwards the log thread's notices to waiting publishers, the control plane and the diagnostic log.
+/// Forwards the log thread's notifications (syncs, disk problems, repairs) to waiting publishers, the control plane and
+/// the logger.
 final class LogMonitor: Sendable {
     private let ledger: SharedLedger
     private let loops: ClientLoops
@@ -34,10 +35,9 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // An event loop may be waiting for replication even though `isAwaited` is false. This happens, for example,
-            // if a client publishes a duplicate of an earlier message and asks for `replicated`. The control plane must
-            // then be woken to process this sync. (If the event loop starts to wait only after the sync, it wakes the
-            // control plane itself.)
+            // Wake the control plane if an event loop waits for replication. `isAwaited` does not cover every such
+            // case: for example, a client may publish a duplicate of an earlier message and ask for a `replicated` ack.
+            // (An event loop that starts waiting after this sync wakes the control plane itself.)
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -36,7 +36,8 @@ package struct Metric: Sendable, Equatable {
         }
     }
 
-    /// The metric's name. It starts with `roost_`, or with `process_` for the standard metrics of Prometheus clients.
+    /// The metric's name. It starts with `roost_`, except for Prometheus's standard process metrics, which start with
+    /// `process_`.
     package let name: String
     package let help: String
     package let kind: Kind
@@ -55,7 +56,8 @@ package struct Metric: Sendable, Equatable {
         self.init(name, kind, help: help, samples: [Sample(Double(value))])
     }
 
-    /// Creates a metric with one histogram, in seconds, for each value of `label`.
+    /// Creates a latency metric that has a separate histogram for each value of `label`. Latencies are reported in
+    /// seconds.
     package init(_ name: String, help: String, by label: String, _ histograms: [(value: String, LatencyHistogram)]) {
         let bounds = LatencyHistogram.bounds.map { number(Double($0) / 1_000) } + ["+Inf"]
         let samples = histograms.flatMap { value, histogram in

@@ -15,7 +15,7 @@ package struct NodeFailure: Error, CustomStringConvertible {
     package let cause: Cause
 
     package enum Cause: Sendable {
-        /// A setting is wrong, or a file that a setting refers to.
+        /// A setting is wrong, or it refers to a missing or invalid file.
         case configuration
         /// Another process uses one of the node's ports. A later start may succeed.
         case portInUse
@@ -43,14 +43,15 @@ package struct NodeFailure: Error, CustomStringConvertible {
 /// Runs a complete node. It only connects the ``Engine`` (storage and cluster) to the ``Front`` (client connections),
 /// and has no logic of its own.
 package enum Node {
-    /// How long startup waits for another node to answer, and how long shutdown waits for peers to receive everything.
+    /// The timeout for two waits: at startup, for an answer from another node; at shutdown, for peers to receive
+    /// everything that was sent to them.
     static let timeout: Duration = .seconds(3)
 
     /// Runs a node until SIGTERM, SIGINT or a fatal failure.
     ///
-    /// Prints `ready node=… listen=…` on standard output once the node accepts clients and has tried to join. If the
-    /// node was removed from its cluster, it restarts as a new node and prints the line again. SIGHUP calls `reread`
-    /// and applies the settings that can change at runtime.
+    /// Prints `ready node=… listen=…` on standard output once the node accepts clients and has tried to join its
+    /// cluster. If an operator removes the node from the cluster, it restarts as a new node and prints the line again.
+    /// On SIGHUP, the node calls `reread` and applies the settings that can change at runtime.
     package static func run(
         _ configuration: NodeConfiguration,
         reread: @escaping @Sendable () throws(ConfigurationError) -> NodeConfiguration
@@ -77,7 +78,8 @@ package enum Node {
         }
     }
 
-    /// Runs the node under one id, until it stops or is removed from the cluster.
+    /// Runs the node until it stops or is removed from the cluster. After a removal, the caller calls this again, and
+    /// the node gets a new id.
     private static func runOnce(
         _ configuration: NodeConfiguration,
         reread: @escaping @Sendable () throws(ConfigurationError) -> NodeConfiguration,
@@ -162,8 +164,8 @@ package enum Node {
         return outcome ?? .stopped
     }
 
-    /// Opens the MQTT-only ports. Skips a default port that is unavailable, for example because another node on this
-    /// machine uses it.
+    /// Opens the MQTT-only ports. If a default port is unavailable, it is skipped without an error. This can happen
+    /// when several nodes run on one machine.
     private static func listenForMQTT(
         _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
     ) async throws -> [FrontListener] {
@@ -280,7 +282,8 @@ package enum Node {
 }
 
 extension EngineSettings {
-    /// Converts the configuration. Creates the data directory, and a cluster key in it if none is configured.
+    /// Builds the engine's settings from the configuration. Also creates the data directory if it is missing. If no
+    /// cluster key is configured, the key in that directory is used, and generated if necessary.
     init(_ configuration: NodeConfiguration) throws {
         let directory = configuration.dataDirectory
         do { try DurableFile.makeDirectory(directory) } catch {

@@ -9,8 +9,8 @@ package protocol NodeServices: Sendable {
     /// Registers a client event loop. Called once per loop, on that loop, before it accepts connections.
     func register(_ port: FrontPort, loop: Int) -> LoopStart
 
-    /// Called when an event loop starts to wait for records to be replicated (``FrontPort/replicated(through:)``). The
-    /// records may already be synced to this node's disk.
+    /// Tells the node that an event loop has started to wait for ``FrontPort/replicated(through:)``. The call may come
+    /// before or after the awaited records are synced to this node's disk.
     func replicasAreAwaited()
 
     /// Reads from the log.
@@ -28,13 +28,13 @@ package protocol NodeServices: Sendable {
         _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
 
-    /// Tells the other nodes which memory topics (topics that are not stored on disk) an event loop starts or stops
-    /// subscribing to. `confirmed` is called when every reachable member has acknowledged the change.
+    /// Tells the other nodes that an event loop has subscribed to or unsubscribed from memory topics, which are not
+    /// stored on disk. `confirmed` is called when every reachable member has acknowledged the change.
     func announceInterest(
         loop: Int, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void)
 
-    /// Announces who joined, left, changed their state, or started or stopped typing on one of the loops. Every loop
-    /// receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
+    /// Announces presence changes from one event loop: a user joined, left, changed state, or started or stopped
+    /// typing. Every loop receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
     /// Calls `confirmed` when every reachable member has acknowledged the subscription and presence changes that were
@@ -45,7 +45,8 @@ package protocol NodeServices: Sendable {
     /// be sent, the sender gets it back through ``FrontPort/returnUndelivered(_:)``.
     func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
 
-    /// Calls `done` when the control plane has processed all messages sent so far. It does not wait for peers.
+    /// Calls `done` when the control plane has processed all earlier calls of ``send(_:to:loop:from:)``. It does not
+    /// wait for peers to receive the messages.
     func afterSending(_ done: @escaping @Sendable () -> Void)
 
     /// Lists the clients that are present in a topic, across all nodes. If there are more than `limit`, returns only
@@ -59,7 +60,8 @@ package protocol NodeServices: Sendable {
     /// The cluster as this node sees it now.
     func clusterStatus() async -> ClusterStatus
 
-    /// Hands over this node's data and leaves the cluster permanently. On success, the node stops.
+    /// Waits until the other members have copied this node's data, then leaves the cluster permanently. On success, the
+    /// node stops.
     func leave(user: String) async -> Result<RemovedMember, Refusal>
 
     /// Permanently removes a member that is dead, away or absent. `member` is its id or name.
@@ -68,11 +70,11 @@ package protocol NodeServices: Sendable {
     ///   risky, because this node may be on the smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Makes every node keep only a short hash of each deleted topic's name, to save memory. This also applies to
-    /// topics that are deleted later. Returns how many names have been replaced by hashes.
+    /// Saves memory by making every node replace the names of deleted topics with short hashes. This also applies to
+    /// topics that are deleted later. Returns how many names have been replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
-    /// Publishes an action of a user to `$audit`. Failures are logged.
+    /// Records a user's action in the audit topic `$audit`. If that fails, the error is logged.
     func record(_ entry: AuditEntry)
 
     /// Starts a backup of the current state. Only one backup can exist at a time.
@@ -140,8 +142,8 @@ package struct NodeIdentity: Sendable, Equatable {
     }
 }
 
-/// The state with which a client event loop starts. It is a consistent snapshot up to the record `deliveredThrough`.
-/// All later records arrive in the loop's mailbox.
+/// The initial state of a client event loop. It is a consistent snapshot that reflects all records up to the local
+/// sequence number `deliveredThrough`. All later records arrive in the loop's mailbox.
 package struct LoopStart {
     package let ledger: any Ledger
     package let location: ShardLocation

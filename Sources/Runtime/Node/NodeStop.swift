@@ -11,8 +11,8 @@ struct NodeStop {
     let group: MultiThreadedEventLoopGroup
     let logger: Logger
 
-    /// How long to wait for pending HTTP responses. This is longer than the timeout of a publish that waits for
-    /// `stored` or `replicated`.
+    /// How long to wait for pending HTTP responses. It is long enough that a publish can either get its `stored` or
+    /// `replicated` ack, or time out.
     private static let answerLimit: Duration = .seconds(6)
     /// How long to wait for webhook requests that are in flight.
     private static let webhookLimit: Duration = .seconds(2)
@@ -51,8 +51,8 @@ struct NodeStop {
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // Wait for acknowledgements even if this node has no clients left: group members on other nodes may still have
-        // unacknowledged messages from this node.
+        // Wait for acknowledgements even if this node has no clients left. This node may have delivered messages to
+        // queue group members on other nodes, and they may not have acknowledged them yet.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Some clients ignore the close frame, so limit how long to wait for them.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

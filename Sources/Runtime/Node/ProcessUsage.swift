@@ -4,8 +4,8 @@ import Synchronization
 
 /// CPU time and memory used by this process.
 package final class ProcessUsage: Sendable {
-    /// The minimum duration of a CPU measurement. Shorter measurements are inaccurate, so a call that comes sooner
-    /// returns the previous result.
+    /// The minimum duration of a CPU measurement, because shorter ones are inaccurate. If less time has passed since
+    /// the last measurement, ``processorShare(at:)`` returns the previous result.
     private static let interval: Duration = .milliseconds(500)
 
     private struct Reading {
@@ -46,8 +46,8 @@ package final class ProcessUsage: Sendable {
         return (pages.all - pages.shared) * UInt64(getpagesize())
     }
 
-    /// The standard process metrics of Prometheus clients, and the size and free space of the file system of
-    /// `directory`. Unknown values are omitted.
+    /// Returns Prometheus's standard process metrics, plus two disk metrics: the size and the free space of the file
+    /// system that holds `directory`. Unknown values are omitted.
     package static func metrics(directory: String) -> [Metric] {
         var metrics = [
             Metric(
@@ -92,8 +92,8 @@ package final class ProcessUsage: Sendable {
         return numbers.count > 2 ? (numbers[1], numbers[2]) : nil
     }
 
-    /// The number of open file descriptors. Since Linux 6.2, the size of `/proc/self/fd` is that number. Earlier
-    /// versions report 0, so count the entries.
+    /// The number of open file descriptors. Since Linux 6.2, `stat` reports this number as the size of `/proc/self/fd`.
+    /// Earlier kernels report a size of 0, so the directory's entries are counted instead.
     private static var openDescriptors: Int? {
         var status = stat()
         if stat("/proc/self/fd", &status) == 0, status.st_size > 0 { return Int(status.st_size) }

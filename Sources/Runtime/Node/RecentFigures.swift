@@ -5,13 +5,13 @@ import Synchronization
 package struct RecentFigures: Sendable {
     /// The time that one sample covers.
     package static let interval: Duration = .seconds(10)
-    /// Number of samples in one hour; about 15 KiB.
+    /// The number of samples in one hour. Together they use about 15 KiB.
     package static let capacity = 360
 
     /// Average rates per second in the interval that ends at ``time``.
     package struct Sample: Sendable, Equatable {
         package let time: WallTime
-        /// Messages published in the cluster that reached this node.
+        /// Messages per second that reached this node, no matter on which node they were published.
         package let published: Double
         /// Messages that this node delivered to its subscribers.
         package let delivered: Double
@@ -30,7 +30,8 @@ package struct RecentFigures: Sendable {
     /// Whether it is time for the next sample.
     package func isDue(at now: MonotonicTime) -> Bool { last.map { now - $0.at >= Self.interval } ?? true }
 
-    /// Adds a sample. The counts are totals since the start, so the first call only sets the baseline.
+    /// Adds a sample. `published` and `delivered` are running totals, and rates are computed from the change since the
+    /// previous call. So the first call only stores the totals and adds no sample.
     package mutating func add(published: UInt64, delivered: UInt64, connections: Int, at now: Now) {
         defer { last = (now.monotonic, published, delivered) }
         guard let last, now.monotonic > last.at else { return }

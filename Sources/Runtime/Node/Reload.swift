@@ -10,19 +10,21 @@ struct Reload: Sendable {
     /// Reads flags, environment and configuration file again.
     let reread: @Sendable () throws(ConfigurationError) -> NodeConfiguration
     let front: Front
-    /// Records changed users and roles in the audit log.
+    /// Used to write changes of users and roles to the audit log.
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>
     let logger: Logger
 
-    /// The settings that a reload applies. A reload also applies roles. Any other change needs a restart.
+    /// The settings that can be changed without a restart. Roles can also be changed this way. Any other change needs a
+    /// restart.
     static let reloadable: Set<SettingKey> = [
         .tlsCertificateFile, .tlsKeyFile, .tlsClientCAFile, .tlsClientAuth, .tlsMinVersion, .authSecretFile,
         .authKeyFiles, .usersFile, .anonymous, .tokenRole, .origins, .hosts, .loginHours,
     ]
 
-    /// Reads everything before applying anything. An error is logged, and the node keeps its configuration.
+    /// Reloads the configuration. It reads all files before it applies any change. If reading fails, it logs the error,
+    /// and the node keeps its old configuration.
     func run() async {
         let configuration: NodeConfiguration
         let authentication: Authentication
@@ -54,7 +56,7 @@ struct Reload: Sendable {
             metadata: ["keys": "\(pending.joined(separator: ", "))"])
     }
 
-    /// Records added, removed and changed users in the audit log.
+    /// Writes an audit log entry for each user who was added, removed or changed.
     private func record(from before: UserFile, to after: UserFile) {
         for name in Set(before.users.keys).union(after.users.keys).sorted() {
             guard let change = Self.change(from: before.users[name], to: after.users[name]) else { continue }

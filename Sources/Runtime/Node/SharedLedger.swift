@@ -4,7 +4,7 @@ import Journal
 import Model
 import Synchronization
 
-/// The queues of the log thread and the control plane, which receive every record that the node sequences.
+/// The two queues that receive every record that the node sequences: the log thread's and the control plane's.
 package protocol RecordQueues: Sendable {
     /// Whether the write backlog is within its limit.
     var hasRoom: Bool { get }
@@ -17,7 +17,7 @@ package protocol RecordQueues: Sendable {
     func wakeReaders(defersLog: Bool)
 }
 
-/// The sequencer, behind a lock that all event loops share.
+/// Holds the sequencer, which numbers new records, and protects it with a lock that all event loops share.
 ///
 /// While the lock is held, each sequenced record is added to the mailbox of every event loop and to `queues`. So the
 /// loops, the log thread and the control plane see the same order. The lock is held for one batch at a time, and never
@@ -41,7 +41,8 @@ package final class SharedLedger: Sendable {
         var trouble: String?
         /// Whether topics can still be deleted despite the disk problem, to free space.
         var takesDeletions = false
-        /// Why the node no longer accepts records; nil while it accepts them.
+        /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster; nil
+        /// otherwise.
         var closed: String?
     }
 
@@ -73,8 +74,8 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    /// Makes this node refuse its own clients' writes with this reason, for example while it leaves the cluster. Pass
-    /// nil to accept writes again.
+    /// Makes this node refuse writes from its clients, for example while it leaves the cluster. The clients receive
+    /// `reason` in the error. Pass nil to accept writes again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
@@ -122,8 +123,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Returns a snapshot of the topics, from which an event loop starts. In the same atomic step, it empties the
-    /// loop's mailbox, because the snapshot already covers the records in the mailbox.
+    /// Returns an event loop's initial state, which includes a snapshot of the topics. In the same atomic step, it
+    /// empties the loop's mailbox, because the snapshot already reflects those records.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -288,7 +289,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     private let skipped: @Sendable (AbsentRange) -> Void
     package let origin: Origin
 
-    /// - Parameter skipped: tells the log about each range of records that no node has any more.
+    /// - Parameter skipped: called for each range of records that is skipped because no node has it any more. The
+    ///   closure informs the log.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped

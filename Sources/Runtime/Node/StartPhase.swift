@@ -4,7 +4,7 @@ import Synchronization
 
 /// Lets a signal end the process at once while the node is still reading its data directory.
 ///
-/// Reading can take a long time. Ending the process then is as safe as a crash: nothing is lost.
+/// Reading can take a long time. It is safe to exit in the middle of it: as in a crash, no data is lost.
 final class StartPhase: Sendable {
     private let isStarting = Atomic<Bool>(false)
     private let isRequested = Atomic<Bool>(false)
@@ -21,7 +21,7 @@ final class StartPhase: Sendable {
         isRequested.store(true, ordering: .relaxed)
         guard isStarting.load(ordering: .relaxed) else { return }
         logger.notice("stopped during the start")
-        // `exit` would run destructors for objects that other threads still use.
+        // Use `_exit`, because `exit` would run destructors for objects that other threads still use.
         _exit(0)
     }
 }

@@ -91,8 +91,8 @@ struct PusherEndpoint: Sendable {
             }
             return PusherResponses.users(list)
         case .terminate(let user):
-            // The name under which the broker knows this user contains the app's id. So the instruction cannot affect
-            // the users of another app.
+            // The broker's name for this user includes the app's id, so the instruction cannot affect the users of
+            // another app.
             let instruction = UserInstruction(user: app.principal(of: user).user, dialect: "Pusher", payload: [])
             let principal = Principal(user: app.principal(for: []).user, roles: [AccessPolicy.admin])
             try await run([.instruct(instruction)], as: principal, context)
@@ -109,9 +109,9 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // The counts must include every subscription that this node has confirmed. So wait until the event loop has
-        // processed all earlier presence events. A dummy presence query does that, because its answer is queued behind
-        // those events.
+        // The counts must include every subscription that this node has confirmed, so the event loop must first process
+        // all pending presence events. To wait for that, send a dummy presence query: its answer is queued behind those
+        // events.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

@@ -11,7 +11,7 @@ struct WebhookClient: Sendable {
     /// The TLS context; nil for plain HTTP.
     private let security: NIOSSLContext?
 
-    /// The timeout for connecting. The same timeout then applies to receiving the response head.
+    /// The timeout for connecting, and also the timeout for receiving the response head once connected.
     private static let timeout = TimeAmount.seconds(10)
 
     enum Failure: Error, CustomStringConvertible {
@@ -26,7 +26,7 @@ struct WebhookClient: Sendable {
         }
     }
 
-    /// Reads the trusted certificates, so it must not run on an event loop.
+    /// Creates a client. Do not call this on an event loop, because it reads the trusted certificates from disk.
     init(_ target: PusherWebhookTarget) throws {
         self.target = target
         var configuration = TLSConfiguration.makeClientConfiguration()

@@ -13,10 +13,11 @@ final class WebhookDriver {
     private let logger: Logger
     private var ticking: RepeatedTask?
 
-    /// How often due events are sent. Events that become due in the same interval are sent together.
+    /// The interval at which the driver sends the webhook events that are due. Events that become due in the same
+    /// interval are sent together.
     private static let tick = TimeAmount.milliseconds(100)
 
-    /// Creates a client for each app that has a webhook. Reads files.
+    /// Creates a client for each app that has a webhook. Reads the trusted certificates from disk.
     static func clients(for apps: [PusherApp]) throws -> [String: WebhookClient] {
         try apps.reduce(into: [:]) { $0[$1.settings.id] = try $1.settings.webhook.map(WebhookClient.init) }
     }

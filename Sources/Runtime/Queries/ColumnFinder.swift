@@ -10,8 +10,8 @@ import Model
 /// 2. If SQLite reports a missing column, search all messages for that field.
 /// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
-    /// Limits for the error message about an unknown field. The message lists at most `listed` known fields. It
-    /// suggests a correction only if the unknown name has at most `longestName` bytes.
+    /// Limits for the error about an unknown field. The error lists at most `listed` known fields, and suggests a
+    /// correction only if the unknown name has at most `longestName` bytes.
     private static let listed = 12
     private static let longestName = 100
 
@@ -23,7 +23,7 @@ struct ColumnFinder {
     private let indexes: [Int?]
     /// For each topic, the columns that the SQL statement uses.
     private var named: [[(name: String, column: TopicColumn)]]
-    /// Names that do not occur in recent messages.
+    /// The names in the SQL statement that were not found as fields in recent messages.
     private var missing: [SQLStatement.Reference] = []
 
     /// - Parameter mustStop: called regularly while messages are searched; true ends the search.
@@ -61,9 +61,11 @@ struct ColumnFinder {
         Set(reference.tables.compactMap { indexes[$0] }).sorted()
     }
 
-    /// Adds a column to the topics that have the field. Returns false if the field was not found.
+    /// Declares the referenced field as a column of each topic that has the field. Returns false if the field was not
+    /// found.
     ///
-    /// - Parameter isMissing: whether SQLite has reported the name as missing, in which case it must be a field.
+    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. If so, the statement does not
+    ///   define the name, so it can only be a message field.
     private mutating func add(_ reference: SQLStatement.Reference, isMissing: Bool) throws(QueryStop) -> Bool {
         let owners = owners(of: reference)
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
@@ -112,7 +114,7 @@ struct ColumnFinder {
     /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
         // SQLite may report the name with its table in front, as in `orders.total`, so match only the end of the name.
-        // Compare bytes, because `hasSuffix` takes quadratic time for a run of flag emojis.
+        // Compare bytes, because `hasSuffix` takes quadratic time if the name contains many consecutive flag emojis.
         let backwards = ("." + name).utf8.reversed()
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))

@@ -9,7 +9,7 @@ struct LookupIndex {
     private var firsts: [Int: Int32] = [:]
     private var nexts: [Int32] = []
 
-    /// The approximate memory of a row in bytes, in addition to its message and key.
+    /// The approximate number of bytes that a row occupies in memory, not counting its payload and key.
     private static let overhead = 320
 
     /// Reads the whole topic.
@@ -17,7 +17,7 @@ struct LookupIndex {
         var scan = try TopicScan(table)
         var hashes: [Int?] = []
         while let row = try scan.next() {
-            // Because of this memory limit, row indexes always fit into `Int32`.
+            // `reserveLookup` enforces a memory limit, which also keeps the number of rows within `Int32`.
             try table.reserveLookup(Self.overhead + row.payload.count + (row.key?.count ?? 0))
             var parsed: JSONView??
             hashes.append(
@@ -34,7 +34,7 @@ struct LookupIndex {
         }
     }
 
-    /// The index of the first row that may have the value; −1 for none.
+    /// The index of the first row whose column value has this hash; −1 if there is none.
     func first(_ hash: Int?) -> Int32 { hash.flatMap { firsts[$0] } ?? -1 }
 
     func next(_ rowIndex: Int32) -> Int32 { nexts[Int(rowIndex)] }

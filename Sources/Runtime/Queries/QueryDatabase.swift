@@ -20,7 +20,7 @@ final class QueryDatabase {
     /// The number of SQLite instructions between two calls of the progress handler.
     private static let progressInterval: CInt = 2_000
 
-    /// - Parameter topics: the tables; their columns must be defined.
+    /// - Parameter topics: the topic tables. Their columns must already be defined.
     init(_ topics: [TopicTable], guardian: QueryGuard, settings: QuerySettings) throws(QueryStop) {
         self.guardian = guardian
         self.settings = settings
@@ -39,8 +39,8 @@ final class QueryDatabase {
             let name = SQLStatement.quote(topic.definition.name.text)
             try run("CREATE VIRTUAL TABLE temp.\(name) USING \(TopicModule.name)(\(number))")
         }
-        // Use these tables once before installing the authorizer. SQLite declares them on first use, and the authorizer
-        // would reject the declaration.
+        // Use `json_each` and `json_tree` once before installing the authorizer. SQLite declares these tables on first
+        // use, and the authorizer would reject the declaration.
         try run("SELECT 1 FROM json_each(0), json_tree(0) LIMIT 0")
         sqlite3_set_authorizer(
             handle,
@@ -100,7 +100,7 @@ final class QueryDatabase {
         ] as [(CInt, CInt)] { sqlite3_limit(handle, limit, value) }
     }
 
-    /// Calls `body` every few thousand instructions. If it returns true, the query ends.
+    /// Calls `body` every few thousand SQLite instructions. If `body` returns true, the query ends.
     func watch(_ body: @escaping () -> Bool) {
         onProgress = body
         sqlite3_progress_handler(
@@ -143,7 +143,7 @@ final class QueryDatabase {
         return String(words[..<end.lowerBound].dropFirst(25))
     }
 
-    /// The names of the instructions in SQLite's program for a query.
+    /// The names of the bytecode instructions that SQLite compiles `sql` to, as listed by `EXPLAIN`.
     func instructions(of sql: String) throws(QueryStop) -> Set<String> {
         let cursor = try prepare("EXPLAIN " + sql)
         var instructions: Set<String> = []
@@ -156,7 +156,8 @@ final class QueryDatabase {
     /// Converts SQLite's error code to the reason why the query stops.
     func failure(_ code: CInt) -> QueryStop {
         if let stop = guardian.stop { return stop }
-        // If a query must stop, it gets no more memory, so SQLite may report that it is out of memory.
+        // `QueryMemory` refuses all allocations of a query that was cancelled or has timed out. SQLite may then report
+        // "out of memory", so check for the real reason first.
         do throws(QueryStop) { try guardian.check() } catch { return error }
         let words = String(cString: sqlite3_errmsg(handle)).streamSafe
         // For a forbidden function, SQLite returns a general error instead of SQLITE_AUTH.
@@ -213,8 +214,8 @@ final class QueryCursor {
         }
     }
 
-    /// The table and column that a result column comes from, even through subqueries. Nil if the result column is
-    /// computed.
+    /// The table and column that a result column is read from, directly or through subqueries. Nil if the result column
+    /// is computed.
     func origin(_ column: Int) -> (table: String, column: String)? {
         guard let table = sqlite3_column_table_name(statement, CInt(column)),
             let name = sqlite3_column_origin_name(statement, CInt(column))
@@ -245,7 +246,7 @@ final class QueryCursor {
         }
     }
 
-    /// Binds the parameters. Each one must have exactly one value.
+    /// Binds values to the statement's parameters. Each parameter must have exactly one value.
     func bind(_ parameters: QueryParameters) throws(QueryStop) {
         let count = Int(sqlite3_bind_parameter_count(statement))
         switch parameters {

@@ -53,7 +53,7 @@ enum QueryFunctions {
     typealias Arguments = UnsafeMutablePointer<OpaquePointer?>
     private typealias Function = @convention(c) (OpaquePointer?, CInt, Arguments?) -> Void
 
-    /// The bytes of an argument as text, followed by a zero byte; nil for NULL, or if there is no memory for it.
+    /// Reads an argument as zero-terminated text. Returns nil if the argument is NULL or SQLite is out of memory.
     private static func text(_ value: OpaquePointer?) -> UnsafeBufferPointer<UInt8>? {
         guard let text = sqlite3_value_text(value) else { return nil }
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
@@ -205,7 +205,8 @@ private struct GrowingText {
         self.limit = limit
     }
 
-    /// Appends a part of a text. Returns false if the text becomes too long or there is no memory.
+    /// Appends `length` bytes of `text`, beginning at `start`. Returns false if the buffer would exceed `limit` or
+    /// SQLite is out of memory.
     mutating func append(_ text: UnsafeBufferPointer<UInt8>, _ start: Int, _ length: Int) -> Bool {
         if count + length > capacity {
             isTooLong = count + length > limit
@@ -219,7 +220,7 @@ private struct GrowingText {
         return true
     }
 
-    /// Hands the text to SQLite, which frees it.
+    /// Makes the buffer the result of the SQL function. SQLite takes ownership of the buffer and frees it.
     func setResult(to context: OpaquePointer?) {
         bytes[count] = 0
         sqlite3_result_text(
@@ -245,7 +246,7 @@ struct TextPattern {
         case end, one
         case many
         case character(UInt32)
-        /// One of a set of characters. The set follows in the pattern.
+        /// The `[` that opens a character set. The set's characters come next in the pattern.
         case set
         /// Matches nothing.
         case none
@@ -275,14 +276,15 @@ struct TextPattern {
         return value < 0x80 || value & 0xFFFF_F800 == 0xD800 || value & 0xFFFF_FFFE == 0xFFFE ? 0xFFFD : value
     }
 
-    /// Whether the pattern matches the whole text. On a mismatch, it backtracks only to the most recent `%`, so it
-    /// takes at most pattern length × text length steps.
+    /// Whether the pattern matches the whole text. After a mismatch, the search backtracks only to the most recent `%`.
+    /// The number of steps is therefore at most pattern length × text length.
     ///
-    /// - Parameter mayContinue: called regularly with the work since the last call. If it returns false, the result is
-    ///   nil.
+    /// - Parameter mayContinue: called regularly with the amount of work done since the last call. If it returns false,
+    ///   matching stops and the result is nil.
     func matches(_ text: UnsafeBufferPointer<UInt8>, mayContinue: (Int) -> Bool) -> Bool? {
         var (byteIndex, position) = (0, 0)
-        /// The position after the last `%` in the pattern, and the position in the text from which to try again.
+        /// Where to resume after a mismatch: `byteIndex` is just after the pattern's most recent `%`, and `position` is
+        /// the place in the text.
         var retry: (byteIndex: Int, position: Int)?
         var steps = 0
         while true {

@@ -10,8 +10,8 @@ enum QueryStop: Error, Sendable {
     case refusal(Refusal)
 }
 
-/// Enforces the limits of a running query and counts what it reads. Other threads can only request a stop. All other
-/// methods are for the thread that runs the query.
+/// Enforces the limits of a running query and counts what the query reads. Any thread may request a stop. Everything
+/// else must be called on the thread that runs the query.
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
@@ -26,7 +26,7 @@ final class QueryGuard: @unchecked Sendable {
     private var passRows = 0
     private var passBytes = 0
     private var uncheckedWork = 0
-    /// The reason to stop, if it occurred in a callback from SQLite.
+    /// Why the query must stop. Set by callbacks from SQLite, which cannot throw.
     var stop: QueryStop?
 
     init(limits: QueryLimits, settings: QuerySettings) {

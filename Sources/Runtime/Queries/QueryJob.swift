@@ -12,9 +12,9 @@ import Synchronization
 /// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
 /// and ``resume()`` is called.
 final class QueryJob: QueryHandle, @unchecked Sendable {
-    /// Rows are sent after this delay even if the chunk is not full: 200 ms.
+    /// The time after which collected rows are sent even if they do not fill a chunk: 200 ms.
     private static let flushDelay: Duration = .milliseconds(200)
-    /// The maximum number of rows that a live query remembers, to find the ones that changed.
+    /// The maximum number of result rows that a live query keeps in order to detect changes in its next result.
     private static let rememberedRows = 10_000
 
     private let task: QueryTask
@@ -182,8 +182,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// How many bytes of each column name are ignored when the size of a chunk of rows is estimated. Only the bytes
-    /// beyond this length add to the estimate.
+    /// Each row's estimated size includes the column names, except for this many bytes of each name. For example, a
+    /// name of 40 bytes adds 8.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -239,7 +239,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return false
     }
 
-    /// Sends the client the rows found so far, or only the progress if there are none.
+    /// Sends the rows found so far to the client. If there are no rows, the chunk only reports the query's progress.
     private func deliverRows(_ plan: QueryPlan?, end: QueryEnd? = nil) {
         guardian.figures.elapsed = LinkClock.now() - began
         let chunk = QueryChunk(
@@ -290,8 +290,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         try checkForNewMessages(plan)
     }
 
-    /// Sends the collected rows if they have waited long enough. If the topics have new messages, executes the
-    /// statement again.
+    /// Sends the collected rows if the client is ready for them. Executes the statement again if the topics have new
+    /// messages.
     private func checkForNewMessages(_ plan: QueryPlan) throws(QueryStop) {
         let now = LinkClock.now()
         let isPulse = task.query.pulse.map { now - lastDelivery >= $0 } ?? false

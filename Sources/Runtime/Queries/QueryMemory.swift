@@ -29,11 +29,12 @@ final class MemoryBudget: Sendable {
     }
 }
 
-/// The memory of one query: SQLite's allocations, and the messages and rows that are kept outside of SQLite.
+/// Tracks the memory of one query: SQLite's allocations, and the messages and rows that are kept outside of SQLite.
 ///
-/// SQLite cannot be interrupted while it prepares a statement, but it allocates memory all the time. To stop a query in
-/// that phase, this class refuses further allocations, and SQLite then fails with an error. Confined to the thread that
-/// runs the query.
+/// SQLite cannot be interrupted while it prepares a statement, but it allocates memory frequently in that phase. To
+/// stop the query, this class refuses further allocations, which makes SQLite fail with an error.
+///
+/// Confined to the thread that runs the query.
 final class QueryMemory {
     private let limit: Int
     private let budget: MemoryBudget

@@ -93,8 +93,8 @@ final class QueryPlan {
         }
     }
 
-    /// How often a statement may be prepared. If SQLite reports a missing column, the column is added and the statement
-    /// is prepared again.
+    /// The maximum number of attempts to prepare a statement. Each time SQLite reports a missing column, the column is
+    /// added and the statement is prepared again.
     private static let attempts = 64
 
     /// Creates a database for the statement. If SQLite reports a missing column, finds it in the topics and tries
@@ -125,8 +125,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names that are already taken in a result row. If an earlier column holds a whole message, the
-        /// names of that message's top-level fields are taken.
+        /// The field names that earlier columns of the row already use. A column that holds a whole message uses the
+        /// names of all the message's top-level fields.
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -135,8 +135,9 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Collect the message's field names, to detect collisions with the fields of later messages in the
-                    // row. With only two columns (one key and one message), there is no later message.
+                    // A row can hold several whole messages, as in a join. Collect this message's field names, to
+                    // detect collisions with the fields of the later ones. A row with only two columns holds just one
+                    // key and one message, so nothing can collide.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -160,7 +161,7 @@ final class QueryPlan {
         return columns
     }
 
-    /// A value of the result. Restores its original type if SQLite lost it while sorting.
+    /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
         // In a compound query such as `UNION`, one result column can mix values from several topics, so their original
@@ -225,7 +226,7 @@ extension QueryPlan {
 }
 
 extension Substring {
-    /// Removes the trailing characters that `isDropped` accepts.
+    /// Removes characters from the end for as long as `isDropped` returns true.
     fileprivate func trimmingSuffix(while isDropped: (Character) -> Bool) -> Substring {
         var rest = self
         while let last = rest.last, isDropped(last) { rest.removeLast() }

@@ -4,13 +4,13 @@ import Model
 import NIOCore
 import Synchronization
 
-/// Runs the queries of a node on its own threads, a few at a time.
+/// Runs a node's queries on dedicated threads. Only a few queries run at a time.
 ///
-/// A query that waits for its client or for messages uses no thread.
+/// A query does not occupy a thread while it waits for its client or for messages.
 package final class QueryService: Sendable {
     let settings: QuerySettings
     let source: QuerySource
-    /// The event loop for timers. It does no other work for queries.
+    /// The event loop that runs the queries' timers. The queries themselves never run on it.
     let timers: any EventLoop
     let turns: QueryTurns
     private let threads = QueryThreads()
@@ -73,8 +73,8 @@ package final class QueryService: Sendable {
         }
     }
 
-    /// Stops all active queries without further replies. Returns false if some have not stopped in time; they end with
-    /// the process.
+    /// Stops all active queries without further replies. Returns false if any query is still running after
+    /// `stopTimeout`. Such a query ends when the process exits.
     package func close() async -> Bool {
         for job in state.withLock({ Array($0.open.values) }) { job.cancel() }
         let deadline = LinkClock.now() + settings.stopTimeout

@@ -24,8 +24,8 @@ package struct QuerySettings: Sendable {
     package var memoryPerUser = 128 << 20
     /// The maximum memory of one query. Default 64 MiB.
     package var memoryPerQuery = 64 << 20
-    /// The maximum size of a value, and of a row while SQLite processes it. This is enough for the largest configurable
-    /// message plus the other columns. Default 2 MiB.
+    /// The maximum size of a single value, and of a row inside SQLite (for example, during a sort). Default 2 MiB,
+    /// which fits a message of the largest configurable size plus the other columns.
     ///
     /// SQLite cannot be interrupted while it processes one value, so this size also limits how long it takes to stop a
     /// query.

@@ -5,7 +5,7 @@ import Synchronization
 
 /// A thread pool for queries. It starts threads on demand, so that one query does not block another.
 final class QueryThreads: Sendable {
-    /// The maximum number of threads; the same as the default limit of queries. Further work waits for a free thread.
+    /// How many seconds an idle thread waits for work before the thread exits.
     private static let limit = 64
     /// How long an idle thread waits for work before it ends, in seconds.
     private static let timeout = 10.0
@@ -47,7 +47,7 @@ final class QueryThreads: Sendable {
         while let next = next() { next() }
     }
 
-    /// Waits for work. Returns nil after the timeout, when the thread must end.
+    /// Waits for work. Returns nil if none arrives within `timeout`. The calling thread must then exit.
     private func next() -> (@Sendable () -> Void)? {
         let isIdle = state.withLock { state in
             // If work is queued, take it at once. If there is none, this thread becomes idle.
@@ -57,8 +57,8 @@ final class QueryThreads: Sendable {
         }
         while isIdle, signal.wait(timeout: .now() + Self.timeout) == .timedOut {
             let isOver = state.withLock { state in
-                // If `idle` is 0, new work was assigned to this thread just as the wait timed out. Wait again for the
-                // signal.
+                // If `idle` is 0, `submit` assigned work to this thread just as the wait timed out. Wait again, to
+                // receive the signal for that work.
                 guard state.idle > 0 else { return false }
                 state.idle -= 1
                 state.count -= 1
@@ -82,8 +82,8 @@ final class QueryThreads: Sendable {
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long a running query may keep other queries waiting if it never pauses. After this time, the next query
-    /// starts anyway.
+    /// The maximum time that other queries wait for a running query to give up its turn. After this time, the next
+    /// query starts anyway.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
@@ -167,8 +167,8 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The serial number of the last time slice that any query of this owner got. The owner with the lowest number has
-    /// waited longest, and goes next.
+    /// The serial number of the most recent turn (time slice) given to any of this owner's queries. The owner with the
+    /// lowest number has waited longest, and gets the next turn.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

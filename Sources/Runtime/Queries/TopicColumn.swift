@@ -17,8 +17,8 @@ struct MessageRow {
 /// The part of a message that a column contains.
 enum TopicColumn: Equatable {
     case key, value, offset, partition, timestamp, user, event, keySize, valueSize
-    /// A field of the message. The paths are alternative spellings of the field, and the first one that the message
-    /// contains is used.
+    /// A field of the message. The paths are alternative spellings of the field, such as `userid` and `userId`. The
+    /// column uses the first path that exists in the message.
     case field([FieldPath])
     /// A field of the key, if the key is JSON.
     case keyField([FieldPath])
@@ -30,14 +30,13 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether this column holds the message field at `path`. A column can have two spellings of its field: the one in
-    /// the SQL statement and the one in the messages. This method compares `path` only with the spelling in the
-    /// messages.
+    /// Whether this column holds the message field at `path`. The SQL statement and the messages may spell the field
+    /// differently, as in `userid` and `userId`. Here, `path` must match the spelling in the messages.
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }
 
-    /// Whether every topic has a column with this name.
+    /// Whether `name` is one of the ``common`` columns, which every topic has.
     static func isCommon(_ name: String) -> Bool { common.contains { $0.name.isSameSQLName(as: name) } }
 
     /// Alternative names for some of the columns in ``common``. Clients of the Lenses SQL protocol use them.
@@ -105,8 +104,8 @@ extension MessageRow {
     /// The value of a column.
     ///
     /// - Parameters:
-    ///   - parsed: caches the parsed message; the inner value is nil if it is not JSON.
-    ///   - numbersPartitions: whether partitions are numbers instead of names.
+    ///   - parsed: a cache for the parsed payload: nil if not parsed yet, `.some(nil)` if the payload is not JSON.
+    ///   - numbersPartitions: whether the partition column returns a number instead of the partition's name.
     func value(of column: TopicColumn, parsed: inout JSONView??, numbersPartitions: Bool) -> ColumnValue {
         switch column {
         case .key: return keyValue
@@ -154,8 +153,8 @@ extension MessageRow {
     }
 }
 
-/// The kinds of values that SQLite received for a column. When SQLite sorts values, it stores booleans as numbers, and
-/// objects and arrays as text. The kinds help to restore the original types.
+/// The kinds of values that were passed to SQLite for one column. During a sort, SQLite turns booleans into numbers,
+/// and turns objects and arrays into text. The recorded kinds help to restore the original types afterwards.
 struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
@@ -178,8 +177,8 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Whether a byte starts an object or an array. Comparing a `Character` instead would take quadratic time for a
-    /// letter with many combining marks.
+    /// Whether a byte is `{` or `[`. This takes a byte, because comparing a `Character` takes quadratic time if the
+    /// character has many combining marks.
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
     /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is

@@ -17,7 +17,7 @@ struct TopicFields {
         case nothing
     }
 
-    /// Whether the search skipped some messages. If so, those messages may have fields that are not known here.
+    /// Whether the search for fields skipped some messages. Those messages may have fields that are not known here.
     var isIncomplete = false
 
     private static let text = try? JSONView(parsing: Array("0".utf8))

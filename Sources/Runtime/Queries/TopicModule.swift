@@ -5,8 +5,9 @@ import Model
 
 /// The SQLite module for virtual tables (sqlite.org/vtab.html). Each table is a topic.
 ///
-/// A query plan is encoded as an integer. The low bits are the flags `looksUp`, `hasFrom` and `hasUntil`. SQLite passes
-/// one argument for each flag that is set, in that order. Bits 8 and above hold the column to look up.
+/// The plan for reading a table is encoded as an integer (`idxNum`). The low bits are the flags `looksUp`, `hasFrom`
+/// and `hasUntil`. Bits 8 and above hold the column to look up. When SQLite calls `filter`, it passes one argument for
+/// each flag that is set, in the order of the flags.
 enum TopicModule {
     static let name = "topic"
     private static let looksUp: CInt = 1
@@ -71,7 +72,7 @@ enum TopicModule {
         return Unmanaged<TopicCursor>.fromOpaque(pointer.pointee.object).takeUnretainedValue()
     }
 
-    /// Runs `body`. If it throws, stores the reason in the guard and interrupts SQLite.
+    /// Runs `body`. If it throws, stores the error in the ``QueryGuard`` and interrupts SQLite.
     private static func run(_ table: TopicTable, _ body: () throws(QueryStop) -> Void) -> CInt {
         do throws(QueryStop) {
             try body()
@@ -151,7 +152,7 @@ enum TopicModule {
         return SQLITE_OK
     }
 
-    /// Finds a column that is compared with a value that is not constant, as in a join.
+    /// Finds a constraint of the form `column = value` in which the value is not a constant, as in a join condition.
     private static func lookup(
         _ info: UnsafeMutablePointer<sqlite3_index_info>, _ topic: TopicTable
     ) -> (constraintIndex: Int, column: CInt)? {
@@ -228,7 +229,7 @@ enum TopicModule {
 
     /// The subtype that SQLite's JSON functions use for their results.
     static let jsonSubtype: CUnsignedInt = 74
-    /// The SQLite subtype that marks the values 1 and 0 as true and false.
+    /// The SQLite subtype that marks an integer as a boolean: 1 is true and 0 is false.
     static let boolSubtype: CUnsignedInt = 66
 
     private static func setResult(_ bytes: ArraySlice<UInt8>, to context: OpaquePointer) {

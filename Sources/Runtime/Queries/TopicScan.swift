@@ -2,8 +2,8 @@ import Broker
 import Journal
 import Model
 
-/// Reads a topic's messages page by page, ordered by time. Messages with the same time are ordered by the node process
-/// that wrote them.
+/// Reads a topic's messages page by page, ordered by time. If messages have the same time, the identity of the node
+/// process that wrote each one breaks the tie.
 struct TopicScan {
     /// The number of messages in the first page and in the largest page. Pages start small and grow, so a query that
     /// needs only a few rows reads little data.
@@ -62,8 +62,8 @@ struct TopicScan {
                 continue
             case .gone: break
             }
-            // The message's segment was deleted or compacted in the meantime. Ask the log once more for the message's
-            // location. If the message is missing a second time, skip it.
+            // The message's segment was deleted or compacted after this page was loaded. Ask the log once more for the
+            // message's location. If the message is still missing, skip it.
             if missed == location.sequence {
                 index += 1
             } else {
@@ -87,7 +87,7 @@ struct TopicScan {
     /// The result of reading the message at one location.
     private enum Found {
         case row(MessageRow)
-        /// A deleted table row, or a row that the user may not read.
+        /// The message records the deletion of a table row, or holds a row that the user may not read.
         case hidden
         case gone
     }
@@ -128,7 +128,8 @@ struct TopicScan {
         if bytes[slices.payload].elementsEqual("null".utf8) { return false }
         guard let viewer else { return true }
         var reader = ByteReader(Array(bytes[range])[...])
-        // If the row's list of readers cannot be decoded, only users who may read all rows see the row.
+        // If the row's list of readers cannot be decoded, hide the row. Users who may read all rows have no `viewer`,
+        // so they passed the check above.
         guard let row = try? RowVersion.decode(from: &reader) else { return false }
         return row.readers?.include(viewer) ?? true
     }

@@ -2,7 +2,7 @@ import Broker
 import Journal
 import Model
 
-/// A topic as a table of one query. Used only by the thread that runs the query.
+/// The SQL table through which one query reads a topic. Used only by the thread that runs the query.
 final class TopicTable {
     /// How many recent messages are examined to find out which fields the topic's messages have.
     static let sample = 1_000
@@ -69,7 +69,8 @@ final class TopicTable {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // The client sees the total, so report 0 if the total may include rows that are hidden from this user.
+        // The total appears in the statistics that the client receives. Report 0 instead if it may count rows that this
+        // user is not allowed to see.
         guardian.figures.sources[number].total = page.isRestricted && viewer != nil ? 0 : UInt64(page.total)
         return page
     }
@@ -153,7 +154,8 @@ final class TopicTable {
                     Column(name: title, title: title, column: rest.remove(at: index).column, isVisible: true))
                 continue
             }
-            // Add a number to the name if another column already has it, ignoring case as SQLite does.
+            // If another column already has this name, append a number. Compare names case-insensitively, as SQLite
+            // does.
             var name = title
             var number = 1
             while !taken.insert(name.foldedSQLName).inserted {
@@ -222,7 +224,7 @@ final class TopicTable {
         return fields
     }
 
-    /// Finds the column for a name in recent messages. Starts with a small sample, which is enough for most names.
+    /// Looks for a field with this name in recent messages. Tries a small sample first, which is enough for most names.
     func find(_ name: String) throws(QueryStop) -> TopicFields.Finding {
         if case .column(let column, let found) = try fields(ofNewest: Self.smallSample).find(name), found == name {
             return .column(column, name: name)
@@ -230,9 +232,10 @@ final class TopicTable {
         return try fields(ofNewest: Self.sample).find(name)
     }
 
-    /// Searches all messages for fields with these names, oldest first, and remembers every field that it encounters.
+    /// Searches all messages, oldest first, for fields with these names. Also records any other fields found along the
+    /// way.
     ///
-    /// - Parameter mustStop: called regularly; true ends the search.
+    /// - Parameter mustStop: called regularly; returning true ends the search.
     func searchAllMessages(for names: [String], mustStop: () -> Bool) throws(QueryStop) {
         var fields = try fields(ofNewest: Self.sample)
         var wanted = names.filter { !fields.has($0) }

@@ -34,7 +34,7 @@ final class ScheduleRunner: Sendable {
         }
     }
 
-    /// Stops starting scheduled runs. Runs in progress continue.
+    /// Prevents new scheduled runs from starting. Runs in progress continue.
     func stop() { loop.withLock { $0?.cancel() } }
 
     /// Starts the runs that are due.
@@ -119,7 +119,8 @@ final class ScheduleRunner: Sendable {
             case .rows(let chunk):
                 outcome.rows += UInt64(chunk.rows.count)
                 if case .limit(let limit) = chunk.end { outcome.refusal = .queryWrong(limit.sentence) }
-            // The error can quote values and field names, which readers of the report may not be allowed to see.
+            // Replace the error text. It can quote values and field names that readers of `$schedules` might not be
+            // allowed to see.
             case .refused(.queryWrong): outcome.refusal = .queryWrong("the query failed: run it yourself to see why")
             case .refused(let refusal): outcome.refusal = refusal
             default: outcome.refusal = .internal("the broker sent an unexpected reply")

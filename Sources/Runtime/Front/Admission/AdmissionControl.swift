@@ -23,8 +23,9 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// Up to `connectionMargin` connections above a limit still get a permit, so that their clients can get an error
-    /// response. Beyond that, this method returns nil, and the caller must close the connection at once.
+    /// A connection limit may be exceeded by up to `connectionMargin` connections, so that the extra clients can be
+    /// sent an error response. Once that margin is used up, this method returns nil, and the caller must close the
+    /// connection at once.
     func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
         let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -66,8 +67,8 @@ final class AdmissionControl: Sendable {
         return delay.map { (.rate, $0) }
     }
 
-    /// Counts a connection towards the limit of the client address that a proxy reported. Returns false if the address
-    /// is at its limit.
+    /// Counts a proxied connection towards the per-address limit, using the client address that the proxy reported.
+    /// Returns false if that address is already at its limit.
     private func admit(_ address: NetworkAddress?, _ limit: Int, _ channel: any Channel) -> Bool {
         guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return true }
         let counted = address.subscriber
@@ -83,7 +84,8 @@ final class AdmissionControl: Sendable {
         settings.trustedProxies.contains { $0.contains(address) }
     }
 
-    /// The per-address limit applies to a proxy's clients, not to the proxy itself.
+    /// Whether connections from `address` count towards the per-address limit. A trusted proxy's address is not
+    /// counted, because the limit applies to each of the proxy's clients instead.
     private func isCounted(_ address: NetworkAddress) -> Bool {
         settings.connectionsPerAddress != nil && !isProxy(address)
             && !settings.exemptAddresses.contains { $0.contains(address) }

@@ -1,6 +1,6 @@
 import NIOCore
 
-/// Closes connections that do not send their first request head in time. Confined to its loop.
+/// Closes connections that do not send the head of their first HTTP request in time. Confined to its loop.
 ///
 /// All connections have the same timeout, so they expire in the order of their arrival and can share one timer. A
 /// timer for each connection would be slow: SwiftNIO searches all timers of a loop to cancel one.
@@ -37,7 +37,7 @@ final class HeadTimeouts {
         return start(for: channel)
     }
 
-    /// Cancels a timeout. Has no effect if it has expired.
+    /// Cancels a timeout. Does nothing if the timeout has already expired.
     func cancel(_ ticket: Ticket) {
         waiting[ticket] = nil
         guard ticket == oldest else { return }

@@ -1,8 +1,8 @@
 import Glibc
 import NIOCore
 
-/// An IP address as 128 bits. IPv4 addresses are stored as `::ffff:a.b.c.d` (RFC 4291 §2.5.5.2), so that both notations
-/// are equal.
+/// An IP address as 128 bits. IPv4 addresses are stored as `::ffff:a.b.c.d` (RFC 4291 §2.5.5.2), so `a.b.c.d` and
+/// `::ffff:a.b.c.d` compare as equal.
 package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
     let high: UInt64
     let low: UInt64
@@ -69,7 +69,7 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
 /// A range of addresses such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
 package struct AddressBlock: Hashable, Sendable {
     private let base: NetworkAddress
-    /// Prefix length in bits, relative to the 128-bit address.
+    /// The prefix length in bits, out of 128. An IPv4 prefix is stored with 96 added, so `/8` becomes 104.
     private let bits: Int
 
     /// Parses an address with an optional prefix length. Returns nil for anything else.
@@ -98,9 +98,9 @@ package struct AddressBlock: Hashable, Sendable {
 
 /// The client's address from `X-Forwarded-For`; nil if there is none or it is invalid.
 ///
-/// Each proxy appends the address of its own client to the list. Only the entries that trusted proxies appended are
-/// reliable. This function therefore reads the list from its end, and returns the first address that is not a trusted
-/// proxy.
+/// The header is a list, and each proxy appends the address from which it received the request. An entry is reliable
+/// only if a trusted proxy appended it. This function therefore reads the list from its end, and returns the first
+/// address that is not a trusted proxy.
 func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> NetworkAddress? {
     for item in lines.flatMap({ $0.split(separator: ",") }).reversed() {
         guard let address = forwardedItem(item.drop { $0 == " " }) else { return nil }

@@ -10,7 +10,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The latest retry time that any refused client was given. The next refused client gets a later time.
+    /// The furthest retry time given to a refused client so far. The next refused client gets a later time.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {
@@ -24,8 +24,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // The next free retry time is more than `longestDelay` away, because so many clients are waiting. Give this
-            // client a random delay of up to `longestDelay` instead.
+            // So many clients are waiting that this client's retry time would be more than `longestDelay` away. Give
+            // the client a random delay of up to `longestDelay` instead.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

@@ -6,11 +6,12 @@ import NIOCore
 ///
 /// The broker stops delivering to a congested client, but it may already have produced a whole batch of deliveries
 /// (``DeliveryTurn/slice``). Encoding them all at once could take gigabytes, because some protocols encode a message
-/// once per subscription. The backlog therefore keeps the messages unencoded, so that they share their payloads.
+/// once per subscription. The backlog therefore keeps the messages unencoded. All deliveries of one message then share
+/// one payload.
 ///
 /// The backlog holds at most that one batch, plus replies and presence events, which have their own limits.
 final class Backlog {
-    /// Once more than this many bytes are queued for a client, further messages wait unencoded in a backlog: 2 MiB.
+    /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
     /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB. A larger message is still
     /// written whole.
@@ -21,16 +22,16 @@ final class Backlog {
         case bytes(ByteBuffer, frames: Int)
         /// One frame in several buffers. It is written or discarded as a whole.
         case buffers([ByteBuffer])
-        /// A reply to a request. Unlike other entries, it is still sent if the connection closes and discards its
-        /// backlog.
+        /// A reply to a request. A closing connection discards the other entries of its backlog, but still sends the
+        /// replies.
         case reply(ByteBuffer, frames: Int)
     }
 
     fileprivate var entries = Deque<Entry>()
     fileprivate var isScheduled = false
     private var keepsReplies = true
-    /// Whether the loop is writing out the backlog. Meanwhile, writes go to the socket instead of back into the
-    /// backlog.
+    /// Whether the loop is writing out the backlog. While this is true, writes go to the socket and are not added to
+    /// the backlog again.
     fileprivate(set) var isWriting = false
 
     /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
@@ -46,15 +47,15 @@ final class Backlog {
 
     /// Call this before writing a reply that contains a cursor.
     ///
-    /// When a backlog is discarded, its messages are dropped, but its replies are normally still sent. A cursor in such
-    /// a reply would make the client skip the dropped messages. After this call, new replies are therefore dropped
-    /// together with the messages.
+    /// When a backlog is discarded, its messages are dropped, but its replies are normally still sent. If one of those
+    /// replies contained a cursor, the client would resume from that cursor and miss the dropped messages. So any reply
+    /// that is added after this call is discarded together with the messages.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
 extension ClientConnection {
-    /// How many presence and typing events a congested client can get before it is disconnected. These events are not
-    /// in the log, so the client cannot catch up on them later.
+    /// How many presence and typing events may be queued for a congested client before the node disconnects it. These
+    /// events cannot be skipped: they are not in the log, so the client could not catch up on them later.
     private static let unreadPresenceLimit = 4_096
 
     /// Decides whether a notice can be written now or must wait in the backlog.
@@ -94,12 +95,13 @@ extension ClientConnection {
         loop.pause.then { self.writeBacklog() }
     }
 
-    /// Drops the waiting messages and writes the waiting replies, so that a closing connection can write its last
-    /// frames. The client resumes from its cursor.
+    /// Empties the backlog so that a closing connection can write its last frames. Waiting replies are written, and
+    /// waiting messages are dropped. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Drop this connection's frames in the shared batch too. They are newer than the dropped messages. If the
-        // client received them, it would later resume after them, and so miss the dropped messages.
+        // Also drop the frames that this connection would get from a batch shared with other connections. Those frames
+        // are newer than the dropped messages. A client that received the frames would later resume after them, and
+        // would miss the dropped messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

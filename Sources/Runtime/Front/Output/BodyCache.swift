@@ -14,17 +14,17 @@ package struct SharedBody {
         self.isCompressed = isCompressed
     }
 
-    /// The buffers of a final, unmasked WebSocket frame that has this body between `head` and `tail`.
+    /// Returns the buffers of a final, unmasked WebSocket frame. The payload is `head`, then this body, then `tail`.
     ///
-    /// A compressed body is not compressed again. `head` and `tail` become uncompressed blocks of the same DEFLATE
-    /// stream. This is valid because the body refers to no earlier data, and ends at a block boundary.
+    /// If the body is compressed, it is used as it is, and `head` and `tail` are added to its DEFLATE stream as
+    /// uncompressed blocks. This is valid because the body refers to no earlier data, and ends at a block boundary.
     package func frame(_ opcode: Opcode, head: [UInt8], tail: [UInt8]) -> [ByteBuffer] {
         var (head, tail) = (head, tail)
         if isCompressed {
             head = Self.storedBlocks(head)
-            // A compressed message ends with an empty block whose last four bytes are left out (RFC 7692 §7.2.1). The
-            // body ends with such a block. So insert the four missing bytes between the body and the tail, and add the
-            // same kind of block after the tail.
+            // Every compressed message ends with an empty block that lacks its last four bytes (RFC 7692 §7.2.1). The
+            // body was compressed as a whole message, so it ends that way too. Complete the body's last block with
+            // those four bytes, add the tail, and end with a new shortened empty block.
             if !tail.isEmpty { tail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
@@ -33,7 +33,7 @@ package struct SharedBody {
         return buffers(head: header + head, tail: tail)
     }
 
-    /// The buffers of `head`, this body and `tail`, without a frame. None of them is empty.
+    /// Returns `head`, this body and `tail` as buffers, without a WebSocket frame. Empty buffers are left out.
     package func buffers(head: [UInt8], tail: [UInt8]) -> [ByteBuffer] {
         [ByteBuffer(bytes: head), bytes, ByteBuffer(bytes: tail)].filter { $0.readableBytes > 0 }
     }
@@ -53,13 +53,13 @@ package struct SharedBody {
 
 /// The bodies of the large events that a loop has sent recently. Confined to its loop.
 ///
-/// Filtered subscriptions, groups, consumers and clients that catch up get each message separately, without fan-out.
-/// With this cache, they still share one encoded copy of a large message.
+/// Some receivers get each message individually instead of through fan-out: filtered subscriptions, groups, consumers,
+/// and clients that are catching up. This cache lets them still share one encoded copy of a large message.
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
-    /// The maximum total size of the cached bodies and of the messages that they were encoded from: 16 MiB. Above it,
-    /// the oldest bodies are dropped. The newest body always stays.
+    /// The maximum size of the cache: 16 MiB. Both the encoded bodies and their original messages count. Above this
+    /// size, the oldest bodies are dropped. The newest body always stays.
     package static let byteLimit = 16 << 20
 
     private struct Entry {
@@ -93,15 +93,16 @@ package struct BodyCache {
 
     /// Whether two items result in the same event.
     ///
-    /// Comparing the local sequence numbers is not enough, because different events can have the same number. All
-    /// messages of groups have the number 0. And when a row changes, a subscriber who may no longer read the row gets a
-    /// deletion, which has the same number as the update that other subscribers get.
+    /// Comparing the local sequence numbers is not enough, because different events can have the same number. For
+    /// example, all messages delivered through groups have the number 0. Also, an update to a table row can take away a
+    /// subscriber's right to read that row. That subscriber gets a deletion event instead of the update, and both
+    /// events have the same number.
     private static func isSame(_ left: Sequenced, _ right: Sequenced) -> Bool {
         guard left.isSnapshot == right.isSnapshot, left.number == right.number else { return false }
         let (left, right) = (left.record, right.record)
         if left === right { return true }
-        // Compare `formerPayload` too. The log does not store it, so a copy of the message that was read from the log
-        // can differ from the live one.
+        // Compare `formerPayload` (the last value of a deleted row) too. The log does not store this field, so the same
+        // message can have it when delivered live and lack it when read from the log.
         return left.time == right.time && left.origin == right.origin && left.body == right.body
             && left.message?.formerPayload == right.message?.formerPayload
     }

@@ -29,8 +29,8 @@ extension ClientConnection {
         enqueue(buffers: buffers)
     }
 
-    /// Queues all buffers of one frame before it sends any of them. Sending can cause other output, such as a pong,
-    /// which must not land inside the frame.
+    /// Queues all buffers of one frame before sending any of them. Sending can trigger other output, such as a pong,
+    /// and that output must not end up in the middle of the frame.
     func enqueue(buffers: [ByteBuffer]) {
         guard stage == .open, let connection, context != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
@@ -43,8 +43,8 @@ extension ClientConnection {
     }
 
     private func sendOrScheduleQueue() {
-        // If too much output is being held back (`isOutputHeld`), send it now. The usual backpressure does not apply to
-        // held output, so it could otherwise grow without limit.
+        // Output may be held back while the connection opens (`isOutputHeld`). Backpressure does not apply to that
+        // output, so it could grow without limit. Release it once it is too large.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
         // Request a flush even if the queue is empty now. Each flush resets the loop's budget for compression. Without

@@ -13,9 +13,9 @@ extension ClientConnection {
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)
             if getsockopt(descriptor, CInt(IPPROTO_TCP), TCP_INFO, &information, &length) == 0 {
-                // Incoming data is a better sign that the client is alive than a TCP ack, because the client's kernel
-                // sends acks even if the client program hangs. Rely on acks only if the client does not answer pings,
-                // because such a client may never send any data.
+                // Use incoming data as the sign that the client is alive. TCP acks prove less, because the client's
+                // kernel sends them even if the client program hangs. But a client that does not answer pings may never
+                // send any data, so use acks for such a client.
                 let silence = answersPings ? information.tcpi_last_data_recv : information.tcpi_last_ack_recv
                 heardAt = now + .milliseconds(-Int64(silence))
             }

@@ -4,8 +4,8 @@ import WebSocket
 /// Creates the WebSocket frames of one loop. It compresses a frame if the client negotiated compression and the result
 /// is smaller. Confined to its loop.
 struct FrameCompressor: ~Copyable {
-    /// How many bytes a loop compresses between two flushes: 4 MiB. Compressing this much can take 0.2 s. Further
-    /// messages are sent uncompressed (RFC 7692 §6), so that a burst does not block the loop.
+    /// How many bytes a loop may compress between two flushes: 4 MiB, which can take 0.2 s. Once this budget is used
+    /// up, messages are sent uncompressed (RFC 7692 §6), so that a burst does not block the loop.
     private static let bytesPerTick = 4 << 20
 
     /// The bytes compressed since the last flush.
@@ -21,8 +21,8 @@ struct FrameCompressor: ~Copyable {
 
     mutating func endTick() { spentBytes = 0 }
 
-    /// Creates a final, unmasked text or binary frame. `window` is the negotiated compression window; nil for no
-    /// compression.
+    /// Creates a final, unmasked text or binary frame. `window` is the negotiated compression window, or nil if the
+    /// client does not use compression.
     mutating func frame(
         _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> ByteBuffer {

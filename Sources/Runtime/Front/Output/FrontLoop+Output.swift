@@ -2,8 +2,8 @@ import Broker
 import Model
 import NIOCore
 
-/// Sends a loop's encoded output to the sockets. The loop collects frames until its next flush; this period is called a
-/// tick. The flush sends them with one system call per connection.
+/// Sends a loop's encoded output to the sockets. The loop collects frames and then flushes them, with one system call
+/// per connection. The period between two flushes is called a tick.
 ///
 /// The ``Hub`` has a list of subscribers for each topic. Until the flush, the frames for those subscribers wait in one
 /// batch that they share (``SharedBatches``).
@@ -43,8 +43,8 @@ extension FrontLoop {
         if case .branch = owner(connection) { return hub.join(list, connection, index(of: .branch)) }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // Exclude the new subscriber from the list's unsent batch, because those messages were published before it
-        // subscribed.
+        // The list's unsent batch contains messages that were published before this connection subscribed, so the
+        // connection must not get that batch.
         batches[list]?.exclude(connection)
     }
 
@@ -59,8 +59,8 @@ extension FrontLoop {
         hub.drop(list)
     }
 
-    /// Moves a connection's pending frames from the batch that it shares with other subscribers to its own queue. Call
-    /// it before any other write to the connection, to keep the output in order.
+    /// Takes a connection out of the batch that it shares with other subscribers, and adds the batch's frames to the
+    /// connection's own queue. Call this before any other write to the connection, to keep the output in order.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
@@ -88,8 +88,8 @@ extension FrontLoop {
     private func flush() {
         isFlushScheduled = false
         compressor.endTick()
-        // Defer effects until everything is sent. A write to one connection can trigger output to another, such as an
-        // ack. That output could otherwise land in the middle of a partly sent frame.
+        // A write to one connection can trigger output to another, such as an ack. Defer such side effects until
+        // everything is sent, or their output could land in the middle of a partly sent frame.
         deferringEffects {
             for list in batches.removeOpened() { sendBatch(of: list) }
             var waiting: [ClientConnection] = []
@@ -165,8 +165,8 @@ extension FrontLoop {
 
     // MARK: Descriptors
 
-    /// A placeholder in ``descriptors`` for a socket that must not be written to directly. It is used while the
-    /// connection has queued frames or is closing, and always with TLS.
+    /// Replaces a socket's descriptor in ``descriptors`` while direct sends to that socket are not allowed. They are
+    /// not allowed if the connection has queued frames, is closing, or uses TLS.
     static var noDirectSend: CInt { -1 }
 
     /// Allows fan-out to write directly to a connection's socket. The connection must have no other pending output.

@@ -4,8 +4,10 @@ import Broker
 /// topic's live messages.
 ///
 /// Every message requires a pass over the whole list. To make that fast, a list is a contiguous array of connections,
-/// with a parallel array of their encodings (``WireForm``). Confined to its loop. ``members(of:)`` returns a snapshot,
-/// so a list may change while a caller iterates over it.
+/// with a parallel array of their encodings (``WireForm``).
+///
+/// Only the hub's own event loop may use the hub. ``members(of:)`` returns a snapshot, so it is safe to change a list
+/// while iterating over its members.
 package struct Hub {
     private var lists: [List?] = []
 

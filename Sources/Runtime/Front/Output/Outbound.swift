@@ -25,8 +25,9 @@ struct Outbound {
     /// It is not counted if `descriptor` is nil.
     var unfinishedWrites = 0
     var isFlushPending = false
-    /// Whether buffers are being passed to the NIO channel. That can make the connection congested, and so cause new
-    /// output. Such output waits for the next flush, because a frame may consist of several buffers.
+    /// Whether the queue's buffers are being passed to the NIO channel right now. Passing a buffer can make the
+    /// connection congested, which can trigger new output. The new output must wait for the next flush, or it could
+    /// land between two buffers of the same frame.
     var isWritingToChannel = false
 
     /// Whether the queue must be sent now, without waiting for the next flush.

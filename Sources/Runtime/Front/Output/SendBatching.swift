@@ -21,11 +21,12 @@ package enum SendBatching: String, CaseIterable, Sendable {
 }
 
 extension SendRing {
-    /// Whether one call for many sockets is at least 20 % faster here than a `send(2)` for each socket.
+    /// Whether, on this machine, one io_uring call for many sockets is at least 20 % faster than one `send(2)` per
+    /// socket.
     ///
-    /// The ring saves system calls, which cost 0.1 to 1 µs each, depending on the CPU and its security mitigations. But
-    /// each ring entry costs about 0.1 µs too, and more if the CPU caches are cold. So the node measures both methods
-    /// once, which takes about a millisecond.
+    /// io_uring needs fewer system calls, which cost 0.1 to 1 µs each, depending on the CPU and its security
+    /// mitigations. But io_uring also adds about 0.1 µs per socket, and more if the CPU caches are cold. Either method
+    /// can win, so the node measures both once. That takes about a millisecond.
     package static let isFaster = measure()
 
     private static let measuredRounds = 12

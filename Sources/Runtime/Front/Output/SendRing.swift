@@ -3,16 +3,17 @@ import Glibc
 
 /// Sends the same bytes to many sockets with one system call, through io_uring(7).
 ///
-/// The sends do not block, so the kernel performs them in order before the call returns. If system calls are expensive,
-/// this needs less CPU than a `send(2)` for each socket (see ``isFaster``). If there is only one socket, a normal
-/// `send(2)` is used. Confined to the thread that created it.
+/// The sends are non-blocking, so the kernel performs all of them, in order, before the system call returns. On
+/// machines where system calls are expensive, this needs less CPU than one `send(2)` per socket (see ``isFaster``). If
+/// there is only one socket, a normal `send(2)` is used. Only the thread that created the ring may use it.
 package final class SendRing {
     /// Maximum number of sockets in one call.
     package static let capacity = 256
 
     private let ring = UnsafeMutablePointer<io_uring>.allocate(capacity: 1)
     private let completions = UnsafeMutablePointer<UnsafeMutablePointer<io_uring_cqe>?>.allocate(capacity: capacity)
-    /// The sockets for the next call, with the caller's tags. The descriptor is -1 once the outcome is known.
+    /// The sockets for the next ``send(_:outcome:)``, each with the tag that the caller gave it. When io_uring has
+    /// reported the outcome for a socket, its descriptor is set to -1.
     private var queued: [(descriptor: CInt, tag: Int)] = []
     /// Whether the ring is closed. Each socket then gets its own `send(2)`.
     private var isClosed = false
@@ -35,7 +36,7 @@ package final class SendRing {
     }
 
     private static func open(_ ring: UnsafeMutablePointer<io_uring>) -> Bool {
-        // These flags reduce overhead (Linux 6.1). Older kernels reject them.
+        // These flags reduce overhead. They need Linux 6.1, so try again without them if the kernel rejects them.
         let flags = UInt32(IORING_SETUP_SINGLE_ISSUER) | UInt32(IORING_SETUP_DEFER_TASKRUN)
         guard
             io_uring_queue_init(UInt32(capacity), ring, flags) == 0

@@ -7,8 +7,9 @@ import NIOCore
 /// separately. At the next flush, each connection gets the batch with one `send`.
 ///
 /// A connection takes part in at most one batch at a time. The flush sends the connection's own queue first, and then
-/// the batch. New output in that queue would therefore overtake the batch. To prevent this, the batch's frames are
-/// copied to the queue before any new output, and the connection is *excluded* from the batch.
+/// the batch, so a frame that is queued later would overtake the batch's frames. To prevent this, the loop first copies
+/// the batch's frames to the queue, and only then queues the new frame. From then on, the connection is *excluded* from
+/// the batch.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
@@ -50,8 +51,8 @@ struct SharedBatches {
     }
 }
 
-/// The frames for one subscriber list since the last flush. Frames with the same encoding (``WireForm``) are
-/// concatenated.
+/// The frames that were written for one subscriber list since the last flush. The batch has one buffer for each
+/// encoding (``WireForm``).
 final class SharedBatch {
     /// If a batch has more bytes than this, it is sent at once, without waiting for the next flush.
     static let byteLimit = 131_072

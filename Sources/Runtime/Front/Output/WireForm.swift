@@ -6,11 +6,13 @@ import WebSocket
 
 /// How a message is encoded for a subscriber, and which subscribers share the encoded bytes.
 ///
-/// Each connection on a list in the ``Hub`` has a form. ``FrontLoop/fanOut(_:to:)`` encodes a message once for each
-/// form in use, not for each subscriber. The text always comes from an ``EventEncoding`` of the client's protocol.
+/// Each subscriber in the ``Hub`` has a wire form. ``FrontLoop/fanOut(_:to:)`` encodes a message once per form in use,
+/// not once per subscriber. The form determines the framing; the text inside comes from an ``EventEncoding`` of the
+/// client's protocol.
 ///
-/// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It arrives as a
-/// ``Notice/event(_:)`` and is encoded separately, unless it is large (``BodyCache``).
+/// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It reaches the
+/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. Only large messages of this kind
+/// share their encoded body, through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
@@ -19,8 +21,8 @@ package enum WireForm: Equatable, Sendable {
     /// An event in a streamed HTTP response. All subscribers with the same encoding share the event's text. Each
     /// subscriber then gets its own suffix (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
-    /// A WebSocket frame that names the subscription it belongs to (``BranchForm``). The message is encoded once, and
-    /// each subscription adds its own prefix and suffix. If two subscriptions have the same prefix, suffix and
+    /// A WebSocket frame that contains the ID of its subscription (``BranchForm``). The message is encoded once, and
+    /// then wrapped in each subscription's own prefix and suffix. If two subscriptions have the same prefix, suffix and
     /// compression, they share the whole frame.
     case branch
 
@@ -93,7 +95,8 @@ extension FrontLoop {
         }
     }
 
-    /// Returns the encoded body of a large event. It is encoded and compressed only if it is not cached.
+    /// Returns the body of a large event from the cache. On a cache miss, encodes and compresses the body, and caches
+    /// it.
     func body(of parts: EventParts, window: DeflateWindow?) -> SharedBody {
         if let known = bodyCache.body(of: parts, window: window) { return known }
         counters[.encodings] += 1

@@ -1,19 +1,20 @@
 import DequeModule
 
-/// Decides which of a loop's TLS connections may next do an expensive step, such as a part of its handshake. Also
-/// decides when the loop must pause this work to serve its other sockets.
+/// Decides which TLS connection of a loop may run the next expensive step, such as a part of a handshake. Also decides
+/// when the loop must pause this work to serve its other sockets.
 ///
-/// Addresses take turns, so one address cannot delay the others by more than a few steps. Handshakes that the node has
-/// already answered are preferred to new ones. Otherwise, in a reconnect storm, an answered handshake would wait behind
-/// all new ones and time out, and the work already done for it would be wasted.
+/// Client addresses take turns, so one address cannot delay the others by more than a few steps. A handshake counts as
+/// *answered* once the node has sent its first bytes to the client. Answered handshakes have priority over new ones.
+/// Otherwise, in a reconnect storm, an answered handshake would wait behind all new ones and time out, and the work
+/// already done for it would be wasted.
 ///
-/// Each connection is in the queue at most once. A closed connection stays until it reaches the front. That wait is
-/// bounded, because the handshakes before it either get their turn or time out.
+/// Each connection is in the queue at most once. A closed connection is removed only when it reaches the front of the
+/// queue. That takes a bounded time, because each handshake ahead of it either runs or times out.
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// How many steps in a row may go to handshakes that the node has already answered. After that, a new handshake
-    /// gets a step.
+    /// The maximum number of consecutive steps for handshakes that the node has already answered. The next step then
+    /// goes to a new handshake.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()
@@ -28,7 +29,8 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
         if isAnswered { answered.append(connection, from: address) } else { new.append(connection, from: address) }
     }
 
-    /// Removes and returns the next connection, and drops closed ones on the way. Returns nil during a pause.
+    /// Removes and returns the next open connection. Closed connections ahead of it are discarded. Returns nil while
+    /// the loop must pause its handshakes.
     package mutating func next(isOpen: (Connection) -> Bool) -> Connection? {
         guard spent < Self.turnLength else { return nil }
         if answeredInARow < Self.answeredPerNew, let connection = answered.next(isOpen) {

@@ -1,6 +1,7 @@
 import Synchronization
 
-/// A value that many threads read. A configuration reload replaces it, without affecting copies that were already read.
+/// Holds a value that many threads read and that a configuration reload can replace. A thread that has already read the
+/// old value keeps its copy.
 final class InUse<Value: Sendable>: Sendable {
     private let state: Mutex<Value>
 

@@ -4,7 +4,7 @@ import NIOSSL
 package struct SecuritySettings: Sendable, Equatable {
     /// The certificate chain in PEM format, starting with the node's own certificate.
     package var certificateFile: String
-    /// The private key of the certificate, in PEM format.
+    /// The certificate authorities that sign client certificates, in PEM format; nil if clients need no certificate.
     package var keyFile: String
     /// The certificate authorities for client certificates, in PEM format; nil if clients need none.
     package var clientAuthorityFile: String?
@@ -13,8 +13,8 @@ package struct SecuritySettings: Sendable, Equatable {
     /// The oldest TLS version that is accepted. Default TLS 1.2.
     package var minimumVersion = MinimumVersion.tls12
 
-    /// Whether clients must present a certificate. The certificate only allows the connection; the client still
-    /// authenticates with its token.
+    /// Whether clients must present a certificate. A certificate only lets the client connect; the client must still
+    /// authenticate with its token.
     package enum ClientAuthentication: String, Sendable, CaseIterable {
         /// The node requests no certificate.
         case none
@@ -36,7 +36,7 @@ package struct SecuritySettings: Sendable, Equatable {
     }
 }
 
-/// A TLS file that cannot be used, with its path.
+/// An error for a TLS file that cannot be used. Each case contains the file's path.
 package enum SecurityFailure: Error, Equatable, Sendable, CustomStringConvertible {
     case certificateUnusable(path: String)
     case keyUnusable(path: String)

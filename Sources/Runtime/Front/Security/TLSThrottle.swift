@@ -1,9 +1,10 @@
 import Model
 import NIOCore
 
-/// Runs the expensive TLS steps of one loop in the order of a ``HandshakeQueue``. Confined to its loop.
+/// Runs the expensive TLS steps of one event loop, in the order that a ``HandshakeQueue`` chooses. Only that loop may
+/// use the scheduler.
 ///
-/// If the loop has time left and no other connection waits, a step runs at once.
+/// A step runs at once if no other connection is waiting and the loop has not used up its time slice for handshakes.
 final class HandshakeScheduler {
     private let pause: LoopPause
     private var queue = HandshakeQueue<NetworkAddress?, TLSThrottle>()
@@ -33,19 +34,19 @@ final class HandshakeScheduler {
     }
 }
 
-/// The handler between a socket and TLS. It keeps TLS from taking all the time of the loop.
+/// The channel handler between the socket and the TLS handler. It keeps TLS from using all of the loop's time.
 ///
-/// Until TLS has delivered the first bytes of the client's request, all input waits here for the
-/// ``HandshakeScheduler``. After that, input passes at once. A client can still make TLS work hard with key updates
-/// (RFC 8446 §4.6.3). So if a read was expensive, the next read waits for the scheduler too. Renegotiation needs no
-/// such protection, because BoringSSL refuses it on servers.
+/// During the handshake, all input waits here for its turn in the ``HandshakeScheduler``. Once TLS has decrypted the
+/// first bytes of the client's request, input passes through without waiting. However, a client can still cause
+/// expensive TLS work by sending key updates (RFC 8446 §4.6.3). So after an expensive read, the next read must wait for
+/// the scheduler again. Renegotiation needs no such protection, because BoringSSL refuses it on servers.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
     typealias OutboundIn = ByteBuffer
 
-    /// While a connection waits for the scheduler, the node stops reading from it once this many bytes of input are
-    /// buffered: 16 KiB.
+    /// The maximum input that is buffered while a connection waits for the scheduler: 16 KiB. At this limit, the node
+    /// stops reading from the connection.
     private static let heldLimit = 16_384
     /// A read counts as expensive if TLS needs more than this time to process it. Normal decryption takes only a
     /// fraction of this time, even for the largest read.
@@ -55,9 +56,10 @@ final class TLSThrottle: ChannelDuplexHandler {
     private let address: NetworkAddress?
     /// Nil once the connection has closed.
     private var context: ChannelHandlerContext?
-    /// The handler after TLS; nil once it has received input.
+    /// The handler that receives the decrypted bytes. It is set to nil when the first decrypted bytes have reached it,
+    /// which means that the handshake is complete.
     private var sniffer: Sniffer?
-    /// Input that TLS has not seen yet.
+    /// The time that TLS has spent on expensive reads and that has not yet been reported to the scheduler.
     private var held: ByteBuffer?
     /// The time that TLS has spent on expensive reads since this connection last reported its time to the scheduler.
     private var debt = Duration.zero
@@ -110,7 +112,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     func read(context: ChannelHandlerContext) {
-        // Keep reading during the handshake, so that its next step finds a complete message.
+        // During the handshake, keep reading even while waiting for the scheduler, so that TLS gets a complete
+        // handshake message in the next step.
         let hasRoom = sniffer != nil && held?.readableBytes ?? 0 < Self.heldLimit
         if isWaiting, !hasRoom { isReadHeld = true } else { context.read() }
     }
@@ -123,7 +126,8 @@ final class TLSThrottle: ChannelDuplexHandler {
         context.write(data, promise: promise)
     }
 
-    /// Passes the held input to TLS, and continues to read. Returns the time that this connection has used.
+    /// Passes the buffered input to TLS, and resumes reading from the socket. Returns the time that TLS needed for this
+    /// input, plus the time of earlier expensive reads (``debt``).
     fileprivate func runStep() -> Duration {
         isWaiting = false
         var time = debt

@@ -17,8 +17,8 @@ final class BusLane {
     private var descriptor: Int32 = -1
     private var sealer: FrameSealer?
     private var queue = FrameQueue()
-    /// An encrypted frame that the socket did not accept yet. It must be sent before all other frames: its counter is
-    /// already assigned, and the receiver needs the counters in order.
+    /// An encrypted frame that the socket has not accepted yet. It must be sent before all other frames, because
+    /// encryption has already given it a counter, and the receiver needs the counters in order.
     private var sealed: (chunk: UnsafeMutableRawBufferPointer, plaintext: Int)?
     private var hello: LinkHello?
     private var helloPause: Duration
@@ -41,8 +41,8 @@ final class BusLane {
     /// The descriptor to poll while the socket cannot accept more data.
     var pollDescriptor: Int32 { descriptor }
 
-    /// The descriptor to poll at shutdown, to wait until nanomsg has passed all data to the kernel. Nil if there is no
-    /// connection.
+    /// The descriptor that the sender polls at shutdown. It becomes readable when nanomsg has passed all data to the
+    /// kernel. Nil if there is no connection.
     var drainDescriptor: Int32? {
         guard let socket, sealer != nil, descriptor >= 0, socket.isConnected else { return nil }
         return descriptor
@@ -90,7 +90,8 @@ final class BusLane {
         self.hello = hello
     }
 
-    /// Whether the rate limit allows an answer to one more handshake message (hello) from the peer.
+    /// Whether this node may answer another handshake message (hello) from the peer. If so, counts the answer against
+    /// the rate limit.
     func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
     /// Schedules the next hello, with exponential backoff.
@@ -99,8 +100,8 @@ final class BusLane {
         helloPause = min(helloPause * 2, settings.helloIntervalLimit)
     }
 
-    /// If there is no session with the peer, schedules the next handshake message (hello) for now and resets the
-    /// backoff.
+    /// Makes the next handshake message (hello) due immediately, and resets the backoff. Does nothing if there is
+    /// already a session with the peer.
     func sendHelloSoon(to now: MonotonicTime, settings: BusSettings) {
         guard sealer == nil else { return }
         helloTime = min(helloTime, now)
@@ -112,8 +113,7 @@ final class BusLane {
         isBlocked = false
     }
 
-    /// Sends at most `limit` frames. Returns the total size, before encryption, of the frames that were removed from
-    /// the queue.
+    /// Sends at most `limit` frames. Returns how many bytes of the queue this has freed, measured before encryption.
     func send(_ limit: Int, hellos: HelloSealer, counters: inout LinkCounters) -> Int {
         guard let socket, !isBlocked else { return 0 }
         if let hello, !send(hello, over: socket, hellos: hellos, counters: &counters) { return 0 }
@@ -160,7 +160,7 @@ final class BusLane {
             isBlocked = true
             return false
         case .failed:
-            // Nothing more is sent to this peer until the socket reconnects.
+            // Nothing more is sent to this peer until `open` replaces the socket.
             isBlocked = true
             descriptor = -1
             return false

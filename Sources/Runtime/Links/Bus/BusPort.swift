@@ -10,8 +10,8 @@ final class BusConnection {
     fileprivate(set) var heard: MonotonicTime
     /// The peer, once it has authenticated; nil before.
     fileprivate(set) var node: NodeID?
-    /// Whether a data frame has arrived. A data frame proves that the real peer is on this connection. A handshake
-    /// message (hello) does not, because an attacker could replay it.
+    /// Whether a data frame has arrived. Only a data frame proves that the real peer is on this connection. A handshake
+    /// message (hello) is no proof, because an attacker could have replayed it.
     fileprivate var isInSession = false
     fileprivate var isOpen = true
     fileprivate var stream: FrameStream
@@ -30,11 +30,11 @@ final class BusConnection {
 /// cluster key. It must do so within ``BusSettings/authenticationTimeout``.
 ///
 /// At most ``BusSettings/unauthenticatedLimit`` connections may be unauthenticated. Above that limit, the port finds
-/// the address with the most unauthenticated connections, and closes the oldest connection of this group. An attacker
-/// who floods the port from a few addresses therefore evicts only the attacker's own connections.
+/// the address with the most unauthenticated connections, and closes the oldest of those connections. So if an attacker
+/// floods the port from a few addresses, only the attacker's own connections are closed.
 final class BusPort {
-    /// How long the port stops accepting connections when the process runs out of file descriptors. The port pauses
-    /// only if it cannot free a descriptor by closing an unauthenticated connection.
+    /// When the process runs out of file descriptors, the port closes an unauthenticated connection to free one. If
+    /// there is no such connection, the port stops accepting connections for this long.
     private static let pause = Duration.milliseconds(100)
     /// The port accepts at most this many connections in a row, then goes back to reading frames.
     private static let turn = 64
@@ -52,7 +52,8 @@ final class BusPort {
     /// Number of connections closed because they did not authenticate, since the last ``takeUnprovenCount()``.
     private var unprovenCount = 0
 
-    /// - Parameter listener: the socket from ``listen(on:settings:)``. ``close()`` closes it.
+    /// - Parameter listener: the socket that ``listen(on:settings:)`` returned. The port owns this socket, and closes
+    ///   it in ``close()``.
     init(listener: Int32, settings: BusSettings) {
         self.listener = listener
         self.settings = settings
@@ -91,9 +92,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// If the peer now has too many connections, one of its older connections is closed. A connection that has sent
-    /// only handshake messages (hellos) is chosen first, because an attacker could have replayed them. Otherwise, the
-    /// connection that has been silent longest is chosen.
+    /// If the peer now has too many connections, closes one of its other connections. The first choice is a connection
+    /// that has carried only handshake messages (hellos), because an attacker could have replayed those. Among equal
+    /// candidates, the one that has been silent longest is closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }
@@ -167,8 +168,8 @@ final class BusPort {
         }
     }
 
-    /// The unauthenticated connection to close next. It is the oldest one from the address with the most
-    /// unauthenticated connections.
+    /// The unauthenticated connection to close next. Takes the address that has the most unauthenticated connections,
+    /// and returns the oldest of them.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

@@ -32,9 +32,9 @@ final class BusReceiver {
         port.close()
     }
 
-    /// Decides whether to buffer a long frame of which only the beginning has arrived. The frame is buffered only if it
-    /// is a handshake message (hello) or belongs to an open session. This keeps unauthenticated senders from using up
-    /// memory. Other frames are skipped and counted.
+    /// Decides whether to buffer a long frame that has arrived only in part. To keep unauthenticated senders from using
+    /// up memory, only handshake messages (hellos) and frames of open sessions are buffered. Other frames are skipped
+    /// and counted as dropped.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)

@@ -7,16 +7,16 @@ import Synchronization
 final class BusSender {
     /// Maximum number of frames that are sent to one peer before the sender continues with the next peer.
     private static let turn = 64
-    /// The minimum interval between unscheduled handshake messages (hellos), which ``BusState/Command/sendHellos``
-    /// requests.
+    /// The minimum interval between two ``BusState/Command/sendHellos`` commands. A command that comes sooner is
+    /// ignored. This limits the handshake messages (hellos) that are sent outside the regular schedule.
     private static let extraHelloInterval = Duration.milliseconds(200)
 
     private let bus: BusCore
     private let hellos: HelloSealer
     private var lanes: [NodeID: BusLane] = [:]
-    /// The first frame counter for the next session. It is higher than all counters of ended sessions. A counter must
-    /// never be used twice with the same key, and a session that reopens after a disconnect may get the same key as
-    /// before.
+    /// The counter for the first frame of the next session. It is higher than every counter that an ended session has
+    /// used. Counters cannot restart at 1: after a disconnect, the new session may get the same key as the old one, and
+    /// a counter must never be used twice with the same key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []
@@ -52,9 +52,9 @@ final class BusSender {
         return nil
     }
 
-    /// Sends the queued frames on the calling thread. Does nothing if other commands, such as a connect or a
-    /// disconnect, are queued too. Those commands must run on the send thread: they can block, or close a descriptor
-    /// that the send thread is polling.
+    /// Sends the queued frames on the calling thread. Does nothing if the queue also contains other commands, such as a
+    /// connect or a disconnect. Those commands must run on the send thread, because they may block, and because they
+    /// may close a descriptor that the send thread is polling.
     ///
     /// - Returns: false if work is left for the send thread.
     func sendQueuedFrames() -> Bool {
@@ -172,8 +172,8 @@ final class BusSender {
             end: busy.allSatisfy(\.isBlocked) ? deadline : now)
     }
 
-    /// Waits until nanomsg has passed all data to the kernel, because closing a socket drops unwritten data. A socket
-    /// has passed on all its data once it is ready to send again.
+    /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data. To
+    /// detect this, waits until each socket is ready to send again, which means that it holds no more data.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

@@ -16,8 +16,8 @@ package struct BusSettings: Sendable {
     package var peerLimit = 1024
     /// Maximum number of incoming connections that have not authenticated. Default 256.
     package var unauthenticatedLimit = 256
-    /// How long a new connection may take to authenticate. Peers send a handshake message (hello) at least once per
-    /// second. Default 5 s.
+    /// How long a new connection may take to authenticate. Default 5 s. For comparison, a peer without a session sends
+    /// a handshake message (hello) at least once per second.
     package var authenticationTimeout = Duration.seconds(5)
     /// How long an incoming connection may be silent before it is closed. The peer then reconnects. Default 60 s.
     package var idleTimeout = Duration.seconds(60)
@@ -32,7 +32,7 @@ package struct BusSettings: Sendable {
     package var answerBurst = 8
     /// How many handshake messages (hellos) from one peer are answered per second. Default 10.
     package var answerRate = 10
-    /// Maximum number of frames passed to the receiver in one call. Default 256.
+    /// Maximum number of received frames that the bus delivers to its owner in one batch. Default 256.
     package var batchFrames = 256
     /// How long ``NanomsgBus/close()`` waits for peers to receive the queued frames. Default 1 s.
     package var drainTimeout = Duration.seconds(1)
@@ -67,13 +67,14 @@ package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the bus reports to its owner.
 package enum BusEvent: Sendable, Equatable {
-    /// A session with this peer process was opened, using this version of the wire format. After this event, the bus
-    /// delivers no frames from an earlier session with the peer.
+    /// The bus has opened a session with a peer. `peerBoot` identifies the peer's process, and `version` is the
+    /// session's wire format version. After this event, the bus delivers no frames from an earlier session with the
+    /// peer.
     case opened(NodeID, peerBoot: Boot, version: UInt8)
-    /// An authenticated frame of the session.
+    /// An authenticated frame has arrived from a peer.
     case frame(NodeID, boot: Boot, [UInt8])
-    /// The queue overflowed earlier and is now at most half full.
+    /// The send queue for this peer has room again after an overflow: it is now at most half full.
     case writable(NodeID)
-    /// The owner has disconnected the node. Nothing more is sent to it.
+    /// The owner of the bus has disconnected this peer. Nothing more is sent to the peer.
     case closed(NodeID)
 }

@@ -1,6 +1,6 @@
 import Model
 
-/// The state shared by the owner and the two threads of a bus, protected by one lock.
+/// The state that a bus's send thread, its receive thread and its owner share. One lock protects all of it.
 struct BusState {
     /// A command for ``BusSender``.
     enum Command {
@@ -26,7 +26,8 @@ struct BusState {
         }
     }
 
-    /// The total size of the frames that wait to be sent to one peer, both in `commands` and in ``BusSender``.
+    /// Tracks how much data is waiting to be sent to one peer. It counts both the frames that are still in `commands`
+    /// and those that ``BusSender`` has queued.
     struct Queue {
         /// The total size of the frames, in bytes.
         var bytes = 0
@@ -40,7 +41,7 @@ struct BusState {
     var commands: [Command] = []
     /// The queue size for each peer. A peer has an entry only if the owner has asked the bus to connect to it.
     var queues: [NodeID: Queue] = [:]
-    /// Ended sessions that the receive thread must remove.
+    /// Sessions that have ended. The receive thread must still remove its decryption state for them.
     var ended: [LinkEnd] = []
     /// Traffic and dropped frames.
     var counters = LinkCounters()
@@ -51,7 +52,8 @@ struct BusState {
         self.sessions = sessions
     }
 
-    /// Queues frames in order. Drops those that exceed a limit or have no session.
+    /// Queues frames in order. Drops a frame if it is too large, if there is no session with its peer, or if the peer's
+    /// queue is full.
     mutating func enqueue(_ frames: [(NodeID, [UInt8])], queueLimit: Int, frameLimit: Int) {
         for (node, frame) in frames {
             guard frame.count <= frameLimit else {

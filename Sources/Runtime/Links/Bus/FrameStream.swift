@@ -15,7 +15,7 @@ package struct FrameStream {
 
     private let limit: Int
     private var isGreeted = false
-    /// An incomplete frame, including its length.
+    /// The bytes of an incomplete frame that have arrived so far, including the length prefix.
     private var unfinished: [UInt8] = []
     /// How many bytes of a skipped frame are still to come.
     private var unwanted = 0
@@ -30,7 +30,8 @@ package struct FrameStream {
 
     /// Processes the next bytes, and calls `frame` for each frame that is complete.
     ///
-    /// - Parameter wants: decides whether to buffer an incomplete frame, from its first 64 bytes and its length.
+    /// - Parameter wants: returns true to buffer an incomplete frame, or false to skip it. It receives the start of the
+    ///   frame (at least 64 bytes) and the frame's full length.
     /// - Returns: false if the connection must be closed, because the header is wrong or a frame is too long.
     package mutating func receive(
         _ bytes: UnsafeRawBufferPointer, wants: (UnsafeRawBufferPointer, Int) -> Bool,

@@ -16,7 +16,7 @@ package final class NanomsgBus: Sendable {
     /// batches to the send thread.
     private static let directSendLimit = 64 << 10
 
-    /// Starts to listen, and starts the two threads.
+    /// Starts listening, and starts the send thread and the receive thread.
     ///
     /// `receiver` gets batches of events from both threads, possibly at the same time. It must not call ``close()``.
     package init(
@@ -73,8 +73,8 @@ package final class NanomsgBus: Sendable {
 
     /// Sends or queues frames, without blocking. The frames for each peer are sent in order.
     ///
-    /// Frames are dropped and counted if they are too large, if there is no session, or if the queue is full. In the
-    /// last case, ``BusEvent/writable(_:)`` follows when there is room again.
+    /// A frame is dropped and counted if it is too large, if there is no session with the peer, or if the peer's queue
+    /// is full. When a full queue has room again, the bus reports ``BusEvent/writable(_:)``.
     package func send(_ frames: [(NodeID, [UInt8])]) {
         let isFirst = core.enqueue {
             $0.enqueue(frames, queueLimit: core.settings.queueLimit, frameLimit: core.frameLimit)
@@ -136,8 +136,8 @@ final class BusCore: Sendable {
         if enqueue(change) { wakeup.wake() }
     }
 
-    /// Like ``command(_:)``, but does not wake the send thread. Returns true if the queue was empty and now has
-    /// commands. The caller must then execute the commands or wake the send thread.
+    /// Like ``command(_:)``, but does not wake the send thread. Returns true if `change` added commands to an empty
+    /// command queue. In that case, the caller must execute the commands or wake the send thread.
     func enqueue(_ change: (inout BusState) -> Void) -> Bool {
         state.withLock { state in
             guard !state.isClosing else { return false }

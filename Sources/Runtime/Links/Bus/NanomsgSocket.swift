@@ -2,10 +2,10 @@ import CNanomsg
 import Glibc
 import Model
 
-/// A `NN_PUSH` socket of nanomsg. The owner must close it once.
+/// A `NN_PUSH` socket of nanomsg. The owner must call ``close()`` exactly once.
 ///
-/// All methods may be called from any thread. Use the descriptors only for polling: if you read from one, the library
-/// aborts.
+/// All methods may be called from any thread. Use ``sendDescriptor`` only for polling: reading from it makes nanomsg
+/// abort.
 struct NanomsgSocket: Sendable {
     private let socket: Int32
 
@@ -73,7 +73,8 @@ struct NanomsgSocket: Sendable {
         }
     }
 
-    /// Closes the socket. No other thread may be using the socket, because nanomsg can give its number to a new socket.
+    /// Closes the socket. No other thread may be using it. nanomsg reuses socket numbers, so a late call from another
+    /// thread could act on a different socket.
     func close() {
         while nn_close(socket) != 0, nn_errno() == EINTR {}
     }

@@ -2,9 +2,9 @@ import Glibc
 import Model
 import Synchronization
 
-/// Runs the ``BusSender`` on the send thread, and lets other threads use it while that thread sleeps.
+/// Runs the ``BusSender`` on the send thread. While the send thread sleeps, other threads can use the sender directly.
 ///
-/// Waking the send thread costs more than encrypting and sending a small frame.
+/// This is faster, because waking the send thread costs more than encrypting and sending a small frame.
 final class SharedBusSender: Sendable {
     private let bus: BusCore
     private let sender: Mutex<BusSender>
@@ -14,7 +14,8 @@ final class SharedBusSender: Sendable {
         sender = Mutex(BusSender(bus: bus))
     }
 
-    /// The send thread. Sends until the bus is closed and all queues are empty, or until `drainTimeout` has passed.
+    /// The main loop of the send thread. After the bus is closed, it returns as soon as all queues are empty, or after
+    /// `drainTimeout` at the latest.
     func run() {
         var ready: [Int32] = []
         while true {

@@ -29,11 +29,12 @@ struct GossipAddress: Hashable, Sendable {
     /// Maximum number of addresses that are used for one name.
     static let maximumPerName = 256
 
-    /// Resolves an address for a socket of `family`. Returns the addresses in the system's order, or none if the name
-    /// is unknown.
+    /// Resolves a host and port to socket addresses. Returns them in the resolver's order, or an empty array if the
+    /// name is unknown.
     ///
     /// - Parameters:
-    ///   - family: IPv6 sockets reach IPv4 hosts through mapped addresses (RFC 4291 §2.5.5.2).
+    ///   - family: the socket's address family. IPv6 sockets reach IPv4 hosts through mapped addresses (RFC 4291
+    ///     §2.5.5.2).
     ///   - numeric: accepts only numeric addresses, so that the call never blocks.
     static func resolve(_ hostPort: HostPort, family: Int32, numeric: Bool, passive: Bool = false) -> [GossipAddress] {
         var hints = addrinfo()

@@ -23,7 +23,8 @@ final class GossipAddressBook {
         self.resolver = resolver
     }
 
-    /// The first known address of a host. While its name is looked up again, the previous address is used.
+    /// Returns the first address of a host, or nil if none is known. If the cache entry has expired, this starts a new
+    /// lookup and keeps returning the old address until the answer arrives.
     func address(of hostPort: HostPort, at now: MonotonicTime) -> GossipAddress? {
         if let entry = entries[hostPort], entry.expiry > now { return entry.addresses.first }
         if let address = literal(hostPort) {
@@ -36,8 +37,8 @@ final class GossipAddressBook {
         return known.first
     }
 
-    /// Returns the addresses to send a hello to now. If the name must be looked up first, the result is empty, and
-    /// ``resolved(_:to:at:)`` returns the addresses later.
+    /// Returns the addresses that should get a handshake message (hello) now. If a host name must be looked up first,
+    /// the result is empty, and ``resolved(_:to:at:)`` returns the addresses later.
     func addressesForHello(of hostPort: HostPort) -> [GossipAddress] {
         if let address = literal(hostPort) { return [address] }
         guard resolver.ask(hostPort), pendingHellos.count < settings.addressLimit else {
@@ -47,7 +48,8 @@ final class GossipAddressBook {
         return []
     }
 
-    /// Stores the resolver's answer. Returns the addresses to which a hello must be sent.
+    /// Caches the result of a name lookup. If a hello was waiting for this lookup, returns the addresses to send it to.
+    /// Otherwise returns an empty array.
     func resolved(_ hostPort: HostPort, to found: [GossipAddress], at now: MonotonicTime) -> [GossipAddress] {
         // If a name is temporarily unknown, keep its last addresses and look it up again soon.
         let addresses = found.isEmpty ? entries[hostPort]?.addresses ?? [] : found

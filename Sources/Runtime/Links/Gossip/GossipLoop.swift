@@ -34,12 +34,12 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// The first packet counter for the next session. It is higher than all counters of ended sessions. A counter must
-    /// never be used twice with the same key, and a session that reopens after an eviction may get the same key as
-    /// before.
+    /// The packet counter at which the next session starts. It is higher than any counter that an ended session used.
+    /// This matters because an evicted session may reopen with the same key, and a counter must never be used twice
+    /// with one key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
-    /// The earliest time at which another refused hello may be reported.
+    /// The earliest time at which the next `.refused` event may be reported.
     private var refusalTime = MonotonicTime.zero
     private var events: [GossipEvent] = []
     private var buffer = [UInt8](repeating: 0, count: 65_536)
@@ -54,8 +54,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Set no frame limit. Only the bus carries clients' messages, so gossip need not refuse a peer that allows
-        // larger messages than this node can receive.
+        // Set no frame limit. A frame limit would refuse peers whose maximum message size is too large for this node.
+        // Gossip does not need that check, because clients' messages travel only over the bus.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(
@@ -200,9 +200,9 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Repeats the `.met` event for an existing session. The membership protocol may have declared the peer dead while
-    /// it was unreachable. This event tells the protocol that the peer is back. The event is rate-limited, because a
-    /// replayed hello can also trigger it.
+    /// Repeats the `.met` event for an existing session, to tell the membership protocol that the peer is reachable.
+    /// The protocol may have declared the peer dead during an outage. The event is rate-limited, because a replayed
+    /// hello can also trigger it.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

@@ -15,7 +15,7 @@ final class GossipResolver: Sendable {
     private let state = Mutex(State())
     private let wakeup = LinkWakeup()
 
-    /// Starts the thread. `report` receives each result; it is empty if the name is unknown.
+    /// Starts the thread. `report` receives the addresses from each lookup, or an empty array if the name is unknown.
     init(family: Int32, report: @escaping @Sendable (HostPort, [GossipAddress]) -> Void) {
         let thread = LinkThread(name: "gossip-names") { [self] in
             while let hostPort = next() {

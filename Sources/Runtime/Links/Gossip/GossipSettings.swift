@@ -22,9 +22,10 @@ package struct GossipSettings: Sendable {
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
-    /// How soon an unknown name is looked up again. Default 1 s.
+    /// How long to wait after a failed name lookup before trying again. Default 1 s.
     package var failedNameLifetime = Duration.seconds(1)
-    /// Maximum number of cached hosts. Above it, the cache is emptied. Default 4,096.
+    /// Maximum number of hosts in the address cache. Adding a host to a full cache empties the cache first. Default
+    /// 4,096.
     package var addressLimit = 4096
 
     package init() {}
@@ -49,6 +50,6 @@ package enum GossipEvent: Sendable, Equatable {
     /// A handshake message (hello) was refused, because its sender cannot be a peer of this node. Reported at most once
     /// per ``GossipSettings/refusalInterval``.
     case refused(at: HostPort, DropReason)
-    /// An authenticated packet of the session.
+    /// An authenticated packet has arrived from a peer.
     case packet(NodeID, boot: Boot, at: HostPort, [UInt8])
 }

@@ -25,7 +25,7 @@ package final class GossipSocket: Sendable {
     /// Traffic and dropped packets since the socket was created.
     package var counters: LinkCounters { core.state.withLock { $0.counters } }
 
-    /// Sends a hello to an address. Names are looked up in the background.
+    /// Sends a handshake message (hello) to a host. If the host is a name, it is looked up in the background.
     package func sendHello(to hostPort: HostPort) {
         core.post(.hello(hostPort), bytes: 0)
     }

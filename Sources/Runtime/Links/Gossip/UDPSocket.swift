@@ -8,7 +8,7 @@ struct UDPSocket: Sendable {
     /// The address family: `AF_INET` or `AF_INET6`. An IPv6 socket also reaches IPv4 hosts, through mapped addresses.
     let family: Int32
 
-    /// Binds a socket to a numeric address or a name of this machine.
+    /// Creates a socket and binds it to a local address. The host can be an IP address or a host name.
     static func bound(to hostPort: HostPort) throws(GossipError) -> UDPSocket {
         guard let address = GossipAddress.resolve(hostPort, family: AF_UNSPEC, numeric: false, passive: true).first
         else {

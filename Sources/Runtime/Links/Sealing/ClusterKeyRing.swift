@@ -1,8 +1,8 @@
-/// The secret keys of a cluster: up to three. The first one encrypts, and all of them decrypt.
+/// A cluster's secret keys, at most three. The first key is used to encrypt. Any of the keys can be used to decrypt.
 ///
-/// To rotate keys: add the new key as the last line on every node, then move it to the first line, then remove the old
-/// one. During a rotation, the order of the keys differs between nodes. Frames therefore identify a key by an index
-/// derived from its bytes, not by its position.
+/// To rotate keys, edit the key file on every node in three rounds: add the new key as the last line, move it to the
+/// first line, and remove the old key. During a rotation, the order of the keys differs between nodes. So a frame
+/// identifies its key by a one-byte hash of the key (``Key/index``), not by the key's position.
 package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     /// Length of a key, in bytes.
     package static let keyLength = 32
@@ -13,7 +13,7 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     package struct Key: Sendable, Equatable, CustomStringConvertible {
         /// The 32 secret bytes.
         package let bytes: [UInt8]
-        /// A short identifier of the key, which is sent in each frame. If two keys happen to have the same identifier,
+        /// A one-byte hash that identifies the key in each frame's header. If two keys happen to have the same hash,
         /// the receiver tries both.
         package let index: UInt8
 
@@ -56,7 +56,7 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
         try self.init(keys)
     }
 
-    /// Creates one random key.
+    /// Creates a key ring that contains one random key.
     package static func random() -> ClusterKeyRing {
         var source = SystemRandomNumberGenerator()
         let bytes = (0..<keyLength).map { _ in UInt8.random(in: .min ... .max, using: &source) }
@@ -67,7 +67,7 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
         }
     }
 
-    /// The content of a key file with these keys, in hexadecimal. It contains the secrets.
+    /// The keys in the format of a key file: one per line, in hexadecimal. Treat this text as a secret.
     package var fileText: String {
         keys.map { $0.bytes.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined() + "\n" }.joined()
     }

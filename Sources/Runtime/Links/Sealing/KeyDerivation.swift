@@ -22,11 +22,12 @@ package func hkdfSHA256(key: [UInt8], salt: [UInt8], info: [UInt8], count: Int) 
     return derived
 }
 
-/// The two links between nodes. Each has its own keys.
+/// The two kinds of link between nodes. Each kind has its own encryption keys.
 package enum LinkChannel: UInt8, Sendable {
     /// The nanomsg bus. Frames arrive in order, so their counters must increase.
     case bus = 1
-    /// The UDP socket of the membership protocol. Packets can arrive out of order, within a window.
+    /// The UDP socket of the membership protocol. Packets can arrive out of order, so the receiver accepts any unseen
+    /// counter within a sliding window.
     case gossip = 2
 }
 
@@ -61,7 +62,7 @@ package struct KeySchedule: Sendable {
         return hkdfSHA256(key: key.bytes, salt: salt, info: info.bytes, count: ClusterKeyRing.keyLength)
     }
 
-    /// The key for data from one end to the other. Each direction has its own key.
+    /// Derives the key that encrypts data from `sender` to `receiver`. Each direction has its own key.
     package func dataKey(_ key: ClusterKeyRing.Key, from sender: LinkEnd, to receiver: LinkEnd) -> [UInt8] {
         var info = ByteWriter(reservingCapacity: 96)
         info.string("roost 1 data")

@@ -7,7 +7,8 @@ package enum SealingSize {
     package static let tag = 16
 }
 
-/// Encrypts with one key, and reuses its cipher context. Use it on one thread at a time.
+/// Encrypts messages with one AES-256-GCM key. All calls share one OpenSSL cipher context, so use an instance on one
+/// thread at a time.
 package final class SealingContext {
     private let context: OpaquePointer
 
@@ -16,8 +17,8 @@ package final class SealingContext {
 
     deinit { EVP_CIPHER_CTX_free(context) }
 
-    /// Encrypts `plaintext`, and writes the ciphertext and the tag to `destination`. The destination must fit them
-    /// exactly, and must not overlap `plaintext`.
+    /// Encrypts `plaintext`, and writes the ciphertext and the tag to `destination`. `destination` must be exactly
+    /// ``SealingSize/tag`` bytes longer than `plaintext`, and the two buffers must not overlap.
     package func seal(
         _ plaintext: UnsafeRawBufferPointer, authenticating header: UnsafeRawBufferPointer,
         nonce: UnsafeRawBufferPointer, into destination: UnsafeMutableRawBufferPointer
@@ -43,7 +44,7 @@ package final class SealingContext {
     }
 }
 
-/// Decrypts data from a ``SealingContext`` with the same key. Use it on one thread only.
+/// Decrypts data that a ``SealingContext`` encrypted. Both must have the same key. Use an instance on one thread only.
 package final class OpeningContext {
     private let context: OpaquePointer
 

@@ -73,7 +73,7 @@ package final class FrameOpener {
     }
 }
 
-/// The nonce for data: 32 zero bits, then the counter in big-endian order.
+/// Calls `body` with the nonce of a data frame: 32 zero bits, followed by the counter in big-endian order.
 private func withDataNonce<Result>(_ counter: UInt64, _ body: (UnsafeRawBufferPointer) -> Result) -> Result {
     let words: (UInt32, UInt32, UInt32) = (
         0, UInt32(truncatingIfNeeded: counter >> 32).bigEndian, UInt32(truncatingIfNeeded: counter).bigEndian

@@ -1,6 +1,6 @@
 import Model
 
-/// Encrypts hellos with the active key. Use it on one thread only.
+/// Encrypts handshake messages (hellos) with the active cluster key. Use it on one thread only.
 package final class HelloSealer {
     private let context: SealingContext
     private let header: [UInt8]
@@ -13,8 +13,8 @@ package final class HelloSealer {
         self.random = random
     }
 
-    /// Writes an encrypted hello with a random nonce of 96 bits to `destination`, which must have
-    /// ``LinkHello/sealedLength`` bytes.
+    /// Encrypts a hello, using a random 96-bit nonce, and writes the result to `destination`. That buffer must be
+    /// exactly ``LinkHello/sealedLength`` bytes long.
     package func seal(_ hello: LinkHello, into destination: UnsafeMutableRawBufferPointer) {
         precondition(destination.count == LinkHello.sealedLength, "wrong size of the buffer for a hello")
         destination.copyBytes(from: header)

@@ -1,7 +1,7 @@
-/// Why a received frame, or a frame to send, was dropped.
+/// Why an incoming or outgoing frame was dropped.
 package enum DropReason: Int, Error, CaseIterable, Sendable {
-    /// A data frame or packet that failed authentication. It was forged, damaged, or encrypted for this node before its
-    /// last restart.
+    /// A data frame or packet failed authentication. It is forged or damaged, or this node has restarted and the sender
+    /// still used the old session's key.
     case forged
     /// Too short for its header and tag.
     case truncated
@@ -9,13 +9,15 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case replayed
     /// A received frame whose sender is this node.
     case reflected
-    /// A hello from another process with this node's id: the data directory was copied.
+    /// Another process sent a handshake message (hello) with this node's id. This means that the data directory was
+    /// copied.
     case duplicateIdentity
     /// The header or hello has a version or kind that this build cannot read.
     case unknownVersion
     /// Encrypted with a key that this node does not have.
     case unknownKey
-    /// A hello with an invalid tag. The sender has another cluster name, or the hello was damaged or forged.
+    /// A handshake message (hello) failed authentication. The sender has a different cluster name, or the hello is
+    /// damaged or forged.
     case wrongCluster
     /// A verified hello with invalid fields.
     case malformed
@@ -28,8 +30,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case limitMismatch
     /// A handshake message (hello) from a node that the bus was not asked to connect to.
     case stranger
-    /// A connection to the bus that was closed before it authenticated. Either its time ran out, or the bus needed room
-    /// for other connections.
+    /// The bus closed a connection before the other side had authenticated. Either authentication took too long, or the
+    /// bus needed room for other connections.
     case unproven
     /// A hello that was not answered because of the rate limit.
     case answerLimited
@@ -44,7 +46,7 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
 }
 
 extension DropReason {
-    /// Whether the likely cause is a different configuration of the two nodes.
+    /// Whether the likely cause is that the two nodes are configured differently.
     var isMisconfiguration: Bool {
         switch self {
         case .unknownKey, .wrongCluster, .unknownVersion, .limitMismatch: true
@@ -75,7 +77,7 @@ package struct LinkCounters: Sendable, Equatable {
     package var bytesSent: UInt64 = 0
     /// Received bytes, after decryption.
     package var bytesReceived: UInt64 = 0
-    /// Sent hellos, including answers.
+    /// The number of handshake messages (hellos) sent, including answers to other nodes' hellos.
     package var hellosSent: UInt64 = 0
     /// The latest reason for a drop; nil if nothing was dropped.
     package private(set) var lastReason: DropReason?

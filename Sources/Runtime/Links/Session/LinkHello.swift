@@ -3,10 +3,10 @@ import Model
 /// A handshake message (hello). It identifies the sender, and repeats values from the last hello that the sender
 /// received from the peer.
 ///
-/// All hellos are padded to the same length, so an answer is never larger than the hello that it answers.
+/// All hellos are padded to the same length, so a reply is never larger than its request.
 ///
-/// Readers ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added in
-/// this way. Older builds send zero for that field, and check only `versions.lowest`.
+/// Receivers ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added
+/// in this way. Older builds send zero for that field, and check only `versions.lowest`.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1
@@ -19,7 +19,7 @@ package struct LinkHello: Equatable, Sendable {
     package struct Echo: Equatable, Sendable {
         /// Identifies the receiver's process.
         package var boot: Boot
-        /// The challenge value (`ticket`) from the last hello that the sender got from the receiver.
+        /// The challenge value (`ticket`) that this echo sends back, copied from the peer's last hello.
         package var ticket: UInt64
 
         package init(boot: Boot, ticket: UInt64) {
@@ -33,7 +33,8 @@ package struct LinkHello: Equatable, Sendable {
     /// A challenge: the receiver must send this value back in its `echo`. The value changes when a session between the
     /// two nodes opens or ends, so a replayed hello never has the right value.
     package var ticket: UInt64
-    /// The values from the receiver's last hello, sent back to it; nil if the sender has not received a hello yet.
+    /// The process id and challenge value that the sender copied from its peer's last hello; nil if the sender has not
+    /// received a hello yet.
     package var echo: Echo?
     /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool

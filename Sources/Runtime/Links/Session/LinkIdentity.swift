@@ -2,8 +2,8 @@ import Model
 
 /// How a node identifies itself to its peers.
 package struct LinkIdentity: Sendable {
-    /// How many bytes a frame needs at most in addition to the message itself: for headers and the other fields of the
-    /// record.
+    /// The maximum overhead of sending one message in a frame, in bytes. It covers the headers and the record's other
+    /// fields.
     package static let messageEnvelope = 64 * 1024
 
     /// The node's permanent id.
@@ -38,7 +38,7 @@ package struct LinkIdentity: Sendable {
 }
 
 extension Boot {
-    /// Creates an id from 16 random bytes.
+    /// Creates a process id from 16 random bytes.
     package static func random(using random: LinkRandom) -> Boot { Boot(high: random(), low: random()) }
 }
 

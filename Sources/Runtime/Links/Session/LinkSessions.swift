@@ -9,13 +9,13 @@ import Model
 /// 2. B answers, and echoes A's values. A opens the session.
 /// 3. A answers, and echoes B's values. B opens the session.
 ///
-/// A node opens a session only if the echo contains its current boot and ticket. The peer can learn the ticket only
-/// from a recent hello, so a replayed hello never opens or replaces a session. If the echo is missing or wrong, the
-/// node answers but stores nothing.
+/// A node opens a session only if the peer's echo contains the node's own current boot and ticket. The peer can learn
+/// the ticket only from a recent hello, so a replayed hello never opens or replaces a session. If the echo is missing
+/// or wrong, the node answers but stores nothing.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. Gossip allows two sessions per
-/// peer, one with its old process and one with its new process. The membership protocol needs both to find out whether
-/// the old process is still running.
+/// peer: after the peer restarts, one with its old process and one with the new process. The membership protocol needs
+/// both to find out whether the old process is still running.
 package struct LinkSessions: Sendable {
     /// A session with one process of a node.
     package struct Session: Sendable, Equatable {
@@ -30,14 +30,14 @@ package struct LinkSessions: Sendable {
         fileprivate var heard: UInt64
     }
 
-    /// The result of a hello.
+    /// The result of processing a handshake message (hello) from a peer.
     package struct Outcome: Equatable, Sendable {
-        /// The hello has opened a session, or replaced the session with the peer's previous process.
+        /// Whether the hello opened a session. If the peer has restarted, the new session may replace the old one.
         package var opened = false
         /// The hello belongs to an existing session, and shows that the peer knows this node's current process.
         package var confirmed = false
-        /// A session that ended because of this hello: either an earlier session with the same node, or an evicted
-        /// session.
+        /// The session that was ended to make room for the new one, if any. It may be an older session with the same
+        /// node, or a session with another node.
         package var ended: LinkEnd?
         /// Whether to answer with a hello.
         package var answer = false
@@ -59,8 +59,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. The bus (limit 1) also refuses a
-    /// handshake from another process that claims this node's own id.
+    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. If the value is 1, this node also
+    /// refuses handshakes from other processes that use its node id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -69,7 +69,7 @@ package struct LinkSessions: Sendable {
 
     /// - Parameters:
     ///   - bound: maximum number of sessions.
-    ///   - frameLimit: maximum size of a received frame in bytes, encrypted.
+    ///   - frameLimit: maximum size of a received frame, in bytes before decryption.
     ///   - sessionsPerNode: maximum number of sessions with one node.
     package init(identity: LinkIdentity, bound: Int, frameLimit: Int, sessionsPerNode: Int = 1) {
         self.identity = identity
@@ -93,12 +93,12 @@ package struct LinkSessions: Sendable {
     }
 
     /// Creates the message (hello) that starts a handshake. If a session with the node already exists, the hello also
-    /// repeats the peer's values from that session (the echo).
+    /// echoes the peer's process id and challenge value.
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
 
-    /// A hello to the peer of a session.
+    /// Creates a handshake message (hello) for a specific process of a peer.
     package func hello(to end: LinkEnd, firstCounter: UInt64) -> LinkHello {
         hello(with: self[end], firstCounter: firstCounter)
     }
@@ -165,8 +165,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// The challenge value (ticket) that a peer must send back in its hello. If a peer on the bus has restarted, this
-    /// is still the ticket of the session with its previous process.
+    /// Returns the challenge value (ticket) that a peer must send back in its hello. On the bus, a session's ticket
+    /// stays valid when the peer restarts: the new process must send it back to replace the session.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -196,16 +196,16 @@ package struct LinkSessions: Sendable {
 
     /// Evicts a session if a new session with `node` would exceed a limit:
     ///
-    /// - If `node` has too many sessions, one of them is evicted.
-    /// - Otherwise, if there are too many sessions in total, a session with any node is evicted.
+    /// - If the limit of sessions with `node` is reached, one of those sessions is evicted.
+    /// - Otherwise, if the total limit is reached, one session is evicted, no matter which node it is with.
     ///
     /// In both cases, the session that has been silent longest is chosen.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // `defaultTicket` does not have to change to prevent a replay. The hello that opened the new session
-            // contains the old session's challenge value (ticket), and that value is removed here together with the old
-            // session.
+            // There is no need to change `defaultTicket` here. The hello that opens the new session echoes the old
+            // session's challenge value (ticket). That ticket becomes invalid when the old session is removed, so
+            // nobody can replay the hello.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

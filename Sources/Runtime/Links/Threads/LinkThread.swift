@@ -20,7 +20,7 @@ package final class LinkThread: @unchecked Sendable {
     /// Starts a thread.
     ///
     /// - Parameters:
-    ///   - name: system tools show its first 15 bytes.
+    ///   - name: the thread's name. System tools show only the first 15 bytes.
     ///   - stackSize: in bytes; nil for the system's default, which is 8 MiB on most machines.
     package init(name: String, stackSize: Int? = nil, _ body: @escaping @Sendable () -> Void) {
         handle = pthread_t()
@@ -60,7 +60,7 @@ package enum LinkClock {
         return MonotonicTime(nanoseconds: Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec))
     }
 
-    /// The time until `deadline` in milliseconds, rounded up, for `poll(2)`. −1 if there is no deadline.
+    /// Returns the timeout for `poll(2)`: the milliseconds until `deadline`, rounded up, or −1 if there is no deadline.
     package static func milliseconds(until deadline: MonotonicTime, from now: MonotonicTime) -> Int32 {
         if deadline == .distantFuture { return -1 }
         let left = (deadline - now).nanoseconds
