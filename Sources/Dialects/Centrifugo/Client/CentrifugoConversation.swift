@@ -94,6 +94,10 @@ package final class CentrifugoConversation: Dialect {
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
+            // A revocation never waits in the backlog, because a client can delay the backlog by not reading.
+            case (_, .inChannel(let name, .serverUnsubscribe)):
+                let channel = try CentrifugoChannel(name, identity.settings)
+                try run(.serverUnsubscribe, in: channel, id: command.id)
             case (.connecting, _): return try backlog.append(command, waitingFor: nil)
             case (_, .pong):
                 guard ping == .unanswered else { throw CentrifugoError(.protocolViolation, "a pong without a ping") }
@@ -116,6 +120,16 @@ package final class CentrifugoConversation: Dialect {
     /// Returns false while a subscription to the topic is being set up.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
+    /// Continues with the commands that waited for the subscription to a topic, if its setup has finished or ended.
+    private func resume(after topic: TopicName) {
+        finishConnecting()
+        while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
+    }
+
+    private func endIfExpired(_ topic: TopicName) {
+        subscriptions.expire(topic, before: clock() - identity.settings.subscriptionGrace, &outbox)
+    }
+
     private func run(
         _ action: CentrifugoCommand.ChannelAction, in channel: CentrifugoChannel, id: UInt64
     ) throws(CentrifugoError) {
@@ -127,7 +141,11 @@ package final class CentrifugoConversation: Dialect {
         case .serverSubscribe(let grant, let since):
             try subscribe(channel, CentrifugoCommand.Subscribe(since: since), grant: grant, cause: .serverAPI)
         case .unsubscribe: subscriptions.remove(topic, answering: id, &outbox)
-        case .serverUnsubscribe: subscriptions.end(topic, .final, &outbox)
+        case .serverUnsubscribe:
+            // An earlier `subscribe` call that still waits must not undo this call.
+            backlog.removeServerSubscribes(to: channel)
+            subscriptions.end(topic, .final, &outbox)
+            resume(after: topic)
         case .refresh(let token):
             guard subscriptions[topic] != nil, let grant = try identity.grant(token: token, for: channel, at: clock())
             else { throw CentrifugoError(.permissionDenied, "a refresh needs a subscription and a token") }
@@ -142,7 +160,7 @@ package final class CentrifugoConversation: Dialect {
         case .query(let query):
             let command = try query.command(in: channel)
             try require(query.operation, in: channel)
-            outbox.request(command, for: .query(id: id, query))
+            outbox.request(command, for: .query(id: id, query, channel))
         }
     }
 
@@ -201,6 +219,9 @@ package final class CentrifugoConversation: Dialect {
     /// Answers `connect` if all server-side subscriptions are ready.
     private func finishConnecting() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
+        // The timer that ends expired subscriptions does not run before this point.
+        for topic in subscriptions.topics { endIfExpired(topic) }
+        guard !outbox.isClosed else { return }
         stage = .connected
         let interval = identity.settings.pingInterval
         let fields: [CentrifugoField] = [
@@ -235,9 +256,9 @@ package final class CentrifugoConversation: Dialect {
         case (nil, _): break
         case (.connect, _): finishConnecting()
         case (.subscription(let topic), _):
+            endIfExpired(topic)
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
-            finishConnecting()
-            while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
+            resume(after: topic)
         case (.unsubscribe, .refused(let refusal)):
             // The broker refused to unsubscribe, so close the connection. Otherwise the broker would keep delivering,
             // even after the subscription's token has expired.
@@ -245,8 +266,14 @@ package final class CentrifugoConversation: Dialect {
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
-        case (.query(let id, let query), _):
-            do { outbox.reply(try query.result(of: reply), to: id) } catch { outbox.fail(error, id: id) }
+        case (.query(let id, let query, let channel), _):
+            // The broker delays a read for as long as the client does not read, so the right may have ended by now.
+            do throws(CentrifugoError) {
+                try require(query.operation, in: channel)
+                outbox.reply(try query.result(of: reply), to: id)
+            } catch {
+                outbox.fail(error, id: id)
+            }
         case (.rpc(let id), .requested(.part(_, let payload, _, _))):
             let data = CentrifugoData(bytes: payload, type: .json)
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
@@ -302,7 +329,10 @@ package final class CentrifugoConversation: Dialect {
     /// the last ping.
     package func stepsWhenDue() -> [DialectStep] {
         let settings = identity.settings
-        subscriptions.expire(before: clock() - settings.subscriptionGrace, &outbox)
+        for topic in subscriptions.topics {
+            endIfExpired(topic)
+            resume(after: topic)
+        }
         switch ping {
         case .idle:
             ping = outbox.format == .eventStream ? .answered : .unanswered

@@ -21,7 +21,7 @@ struct CentrifugoOutbox {
         /// A request for a client command whose result is known in advance. The client gets this result once the broker
         /// has confirmed the request.
         case confirm(id: UInt64, CentrifugoField)
-        case query(id: UInt64, CentrifugoQuery)
+        case query(id: UInt64, CentrifugoQuery, CentrifugoChannel)
         case rpc(id: UInt64)
     }
 
@@ -53,6 +53,14 @@ struct CentrifugoOutbox {
     /// Removes and returns a request's purpose. Any further reply to the same request finds nil.
     mutating func removePurpose(of reference: RequestReference) -> Purpose? {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
+    }
+
+    /// Ignores the reply to the pending step of a subscription's setup. Otherwise, a later subscription to the same
+    /// topic would receive that reply.
+    mutating func cancelSetup(of topic: TopicName) {
+        for (number, purpose) in pending {
+            if case .subscription(let other) = purpose, other == topic { pending[number] = nil }
+        }
     }
 
     mutating func send(_ frame: [UInt8]) { steps.append(format == .protobuf ? .sendBinary(frame) : .send(frame)) }

@@ -95,10 +95,19 @@ struct CentrifugoSubscriptions {
         outbox.request(.unsubscribe([TopicFilter(topic)]), for: .unsubscribe(id: id))
     }
 
-    /// Ends a subscription and tells the client.
+    /// Ends a subscription in any stage, and tells the client.
     mutating func end(_ topic: TopicName, _ end: End, _ outbox: inout CentrifugoOutbox) {
         guard let subscription = subscriptions[topic] else { return }
         remove(topic, &outbox)
+        if subscription.stage != .live { outbox.cancelSetup(of: topic) }
+        if subscription.stage != .starting, subscription.stage != .live {
+            // The client has not been told about the subscription yet.
+            if case .command(let id) = subscription.cause {
+                return outbox.fail(CentrifugoError(end == .expired ? .tokenExpired : .permissionDenied), id: id)
+            }
+            if subscription.cause == .connect, subscription.stage != .ready { connectingCount -= 1 }
+            if end == .final { return }
+        }
         let error = CentrifugoError(end == .expired ? .subscriptionExpired : .insufficientState)
         let isServerSide = subscription.cause == .connect || subscription.cause == .serverAPI
         guard end == .final || !isServerSide else { return outbox.fail(error) }
@@ -109,11 +118,11 @@ struct CentrifugoSubscriptions {
         outbox.push(.field("unsubscribe", 7, .message(fields)), in: subscription.channel.name)
     }
 
-    /// Ends the subscriptions whose tokens expired before a time.
-    mutating func expire(before time: WallTime, _ outbox: inout CentrifugoOutbox) {
-        for (topic, subscription) in subscriptions where subscription.stage == .live {
-            if let expiry = subscription.grant?.expiry, expiry < time { end(topic, .expired, &outbox) }
-        }
+    var topics: [TopicName] { Array(subscriptions.keys) }
+
+    /// Ends a subscription if its token expired before a time.
+    mutating func expire(_ topic: TopicName, before time: WallTime, _ outbox: inout CentrifugoOutbox) {
+        if let expiry = subscriptions[topic]?.grant?.expiry, expiry < time { end(topic, .expired, &outbox) }
     }
 }
 
@@ -136,6 +145,24 @@ struct CentrifugoBacklog {
         }
         commands[topic, default: []].append(command)
         (count, bytes) = (count + 1, bytes + command.size)
+    }
+
+    /// Removes the server API's waiting `subscribe` calls for a channel.
+    mutating func removeServerSubscribes(to channel: CentrifugoChannel) {
+        let keys: [TopicName?] = [nil, channel.topic]
+        for key in keys {
+            var kept: [CentrifugoCommand] = []
+            for command in commands[key] ?? [] {
+                if case .inChannel(let name, .serverSubscribe) = command.action,
+                    name.utf8.elementsEqual(channel.name.utf8)
+                {
+                    (count, bytes) = (count - 1, bytes - command.size)
+                } else {
+                    kept.append(command)
+                }
+            }
+            commands[key] = kept.isEmpty ? nil : kept
+        }
     }
 
     mutating func removeFirst(waitingFor topic: TopicName?) -> CentrifugoCommand? {

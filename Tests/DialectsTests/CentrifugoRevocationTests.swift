@@ -1,0 +1,135 @@
+import Broker
+import Dialects
+import Model
+import Synchronization
+import Testing
+
+@Suite("A Centrifugo client whose replies are delayed")
+struct CentrifugoRevocationTests {
+    /// Accepts every token. Subscription tokens are for the channel `a`, and expire after 8 seconds.
+    private final class Authority: CentrifugoAuthority {
+        let now = Mutex(WallTime(milliseconds: 0))
+
+        var settings: CentrifugoSettings {
+            var namespace = CentrifugoNamespace()
+            namespace.options = [.presence, .presenceForSubscriber, .historyForSubscriber, .forceRecovery]
+            namespace.history = .unlimited
+            var settings = CentrifugoSettings()
+            settings.namespaces = ["": namespace]
+            return settings
+        }
+
+        func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
+            if isForSubscription { return Array(#"{"sub":"eve","channel":"a","exp":8}"#.utf8) }
+            let claims = token == "with-channel" ? #"{"sub":"eve","channels":["a"]}"# : #"{"sub":"eve"}"#
+            return Array(claims.utf8)
+        }
+
+        func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal {
+            Principal(user: user, roles: [])
+        }
+    }
+
+    /// A conversation, and a broker that answers reads only when the test says so.
+    private final class Connection {
+        private let authority: Authority
+        private let conversation: CentrifugoConversation
+        private let topic: TopicName
+        private var reads: [RequestReference] = []
+        private(set) var received = ""
+        private(set) var isSubscribed = false
+
+        init(token: String = "plain") throws {
+            let authority = Authority()
+            var context = ConversationContext(node: "a", cluster: "c") { authority.now.withLock { $0 } }
+            context.centrifugo = authority
+            self.authority = authority
+            conversation = CentrifugoConversation(context, query: "")
+            topic = try TopicName("a")
+            send(#"{"id":1,"connect":{"token":"\#(token)"}}"#)
+        }
+
+        func send(_ command: String) { perform(conversation.steps(for: Array(command.utf8))) }
+
+        func subscribe() { send(#"{"id":2,"subscribe":{"channel":"a","token":"t"}}"#) }
+
+        func callServerAPI(_ method: String) {
+            let payload = Array(#"{"\#(method)":{"user":"eve","channel":"a"}}"#.utf8)
+            perform(conversation.steps(for: Notice.instruction(payload), on: nil))
+        }
+
+        func expireToken() { authority.now.withLock { $0 = WallTime(milliseconds: 60_000) } }
+
+        func fireTimer() { perform(conversation.stepsWhenDue()) }
+
+        /// Answers the waiting reads. The default reply lets the setup of a subscription succeed.
+        func answerReads(with reply: Reply = .refused(.notSupported("no history"))) {
+            let waiting = reads
+            reads = []
+            for reference in waiting { perform(conversation.steps(for: reply, to: reference)) }
+        }
+
+        private func perform(_ steps: [DialectStep]) {
+            for case .send(let frame) in steps { received += String(decoding: frame, as: UTF8.self) }
+            for case .request(let request) in steps {
+                let reply: Reply
+                switch request.command {
+                case .numberedHistory, .presence:
+                    reads.append(request.reference)
+                    continue
+                case .subscribe:
+                    isSubscribed = true
+                    reply = .subscribed(TopicFilter(topic), cursors: [], recovered: false, missed: 0)
+                case .unsubscribe:
+                    isSubscribed = false
+                    reply = .unsubscribed(TopicFilter(topic))
+                default: reply = .authenticated(Principal(user: "eve", roles: []))
+                }
+                perform(conversation.steps(for: reply, to: request.reference))
+            }
+        }
+    }
+
+    @Test("gets no result after it was unsubscribed", arguments: ["history", "presence", "presence_stats"])
+    func delayedQuery(method: String) throws {
+        let connection = try Connection()
+        connection.subscribe()
+        connection.answerReads()
+        connection.send(#"{"id":3,"\#(method)":{"channel":"a"}}"#)
+        connection.callServerAPI("unsubscribe")
+        #expect(!connection.received.contains("permission denied"))
+        connection.answerReads(with: .refused(.topicUnknown(try TopicName("a"))))
+        #expect(connection.received.contains("permission denied"))
+    }
+
+    @Test("is unsubscribed at once during setup, even if a subscribe call of the server API waits")
+    func unsubscribeDuringSetup() throws {
+        let connection = try Connection()
+        connection.subscribe()
+        connection.callServerAPI("subscribe")
+        connection.callServerAPI("unsubscribe")
+        #expect(!connection.isSubscribed)
+        connection.answerReads()
+        #expect(!connection.isSubscribed)
+        #expect(connection.received.contains("permission denied"))
+    }
+
+    @Test("connects without the channel from which it was unsubscribed meanwhile")
+    func unsubscribeDuringConnect() throws {
+        let connection = try Connection(token: "with-channel")
+        connection.callServerAPI("unsubscribe")
+        #expect(!connection.isSubscribed)
+        #expect(connection.received.contains(#""connect""#))
+        #expect(!connection.received.contains(#""subs""#))
+    }
+
+    @Test("loses a subscription whose token expires during setup", arguments: [true, false])
+    func expiryDuringSetup(isTimerFirst: Bool) throws {
+        let connection = try Connection()
+        connection.subscribe()
+        connection.expireToken()
+        if isTimerFirst { connection.fireTimer() } else { connection.answerReads() }
+        #expect(!connection.isSubscribed)
+        #expect(connection.received.contains("token expired"))
+    }
+}
