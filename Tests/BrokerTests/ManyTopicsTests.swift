@@ -49,6 +49,20 @@ struct ManyTopicsTests {
         #expect(replies() == 200 - first)
     }
 
+    @Test("revokes the last topic of a client that changes its token in every turn")
+    func changingTokens() {
+        bench.create("z", mask: .ownerOnly)
+        let alice = bench.open(1)
+        bench.send(.follow("a/#", "z"), from: alice)
+        bench.settle()
+        #expect(bench.lists.count == Self.count + 1)
+        for number in 0..<Self.count {
+            bench.send(.assume(Principal(user: "guest\(number % 2)", roles: ["user"])), from: alice)
+            bench.turn()
+        }
+        #expect(bench.lists.count == Self.count)
+    }
+
     @Test("looks at no more topics in a turn than it may, whether they are followed, left or forbidden")
     func bound() {
         for wildcard in ["a/#", "#", "+/+"] {

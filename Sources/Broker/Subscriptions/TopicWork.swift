@@ -114,9 +114,15 @@ struct TopicWork {
     /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
     mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
-        // The new check replaces one that is still waiting, so that checks do not accumulate.
-        if case .checkAccess(let check)? = jobs[connection]?.first, !check.offersTopics {
-            _ = jobs[connection]!.popFirst()
+        var followed = followed
+        if case .checkAccess(let unfinished)? = jobs[connection]?.first {
+            // Continue where the unfinished check stopped, and then wrap around. If every check started at the first
+            // topic, a client that keeps changing its token would never lose the last ones.
+            if let next = unfinished.followed.first {
+                followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
+            }
+            // The new check replaces the unfinished one, so that checks do not accumulate.
+            if !unfinished.offersTopics { _ = jobs[connection]!.popFirst() }
         }
         jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
         if case .checkAccess(let check)? = jobs[connection]!.last, check.offersTopics, check.last == nil { return }
