@@ -163,6 +163,22 @@ struct FrameSizeTests {
         #expect(bench.left.ledger.vector == bench.right.ledger.vector)
     }
 
+    @Test("carry the deletion of a row without the row's last value, if both together are too large")
+    func oversizedDeletion() throws {
+        let topic = try TopicName("rows")
+        let megabyte = [UInt8](repeating: 0x31, count: 1 << 20)
+        let deletion = Message(
+            topic: topic, generation: 1, offset: 1, event: "delete", key: "a", publisher: "", source: "",
+            messageID: nil, expiry: nil, payload: Message.null, row: RowVersion(revision: 2), formerPayload: megabyte,
+            metadata: MessageMetadata(contentType: .json, headers: [MessageHeader(name: "a", value: megabyte)]))
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let record = Record(
+            origin: origin, slot: Slot(of: topic), position: 1, time: .zero, seen: 0, body: .message(deletion))
+        var body = FrameBody(version: 10, frameLimit: 2 << 20)
+        body.append(LaneItem.record(record))
+        #expect(body.refused.isEmpty && body.bytes.count >> 20 == 1)
+    }
+
     @Test("bring both nodes to the same state, for any state and any lost frames", arguments: 1...12)
     func anyState(seed: Int) throws {
         var random = RandomSource(seed: UInt64(seed))

@@ -50,6 +50,11 @@ package struct FrameBody {
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }
         let start = writer.bytes.count
         item.encode(into: &writer, version: version)
+        if writer.bytes.count - start > itemLimit {
+            // The last value of a deleted row is optional, but the peer must get the deletion itself.
+            writer.truncate(to: start)
+            item.encode(into: &writer, version: version, includesFormerRow: false)
+        }
         let size = writer.bytes.count - start
         guard size > itemLimit else { return }
         writer.truncate(to: start)

@@ -4,14 +4,16 @@ import Model
 
 extension LaneItem {
     /// Encodes the item in a version of the wire format that supports it.
-    func encode(into writer: inout ByteWriter, version: UInt8) {
+    ///
+    /// - Parameter includesFormerRow: whether the record of a row's deletion carries the row's last value.
+    func encode(into writer: inout ByteWriter, version: UInt8, includesFormerRow: Bool = true) {
         switch self {
         case .start(let vector, let epoch):
             writer.u8(1)
             writer.u64(epoch.rawValue)
             vector.encode(into: &writer)
         case .record(let record):
-            if version >= WireVersions.formerRows, let former = record.message?.formerPayload {
+            if includesFormerRow, version >= WireVersions.formerRows, let former = record.message?.formerPayload {
                 writer.u8(22)
                 writer.lengthPrefixed(former)
             } else {
