@@ -41,6 +41,10 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
+    /// How many of a client's messages are processed together, before the connection checks whether it must yield to
+    /// other connections. Default: 512. A single socket read can contain more than 10,000 messages.
+    var messagesAtOnce: Int { get }
+
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
     /// If true, notices about lost messages and ended subscriptions reach the handler at once, ahead of any events that
@@ -98,6 +102,8 @@ extension Dialect {
     package var name: String { Self.name }
 
     package var messageLimit: Int? { nil }
+
+    package var messagesAtOnce: Int { 512 }
 
     package var tracksSubscriptions: Bool { false }
 

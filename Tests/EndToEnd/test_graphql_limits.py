@@ -4,7 +4,9 @@ import json
 
 import pytest
 
+from cluster import Cluster, eventually
 from live import LIMIT, connect
+from wire import masked
 
 
 @pytest.fixture
@@ -83,3 +85,23 @@ def test_the_subscriptions_of_a_connection_share_a_size_limit(socket, node, topi
     assert "4 MiB in total" in error(socket, large, "5")
     socket.send('{"type":"complete","id":"1"}')
     assert not error(socket, large, "5")
+
+
+def test_pipelined_operations_wait_until_the_client_reads_their_results():
+    query = (
+        "{%s} fragment A on __Schema {%s} fragment B on __Type {%s} fragment C on __Field {%s}"
+        % (aliases("__schema{...A}", 1), aliases("types{...B}", 5), aliases("fields{...C}", 5), aliases("description", 12))
+    )  # fmt: skip
+    count = 40  # each result has almost 1 MB
+    operation = masked(0x81, json.dumps({"type": "subscribe", "id": "1", "payload": {"query": query}}).encode())
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        options = {"subprotocols": ["graphql-transport-ws"], "max_size": None, "max_queue": 1, "compression": None}
+        with connect(f"{node.url}/graphql/ws", **options) as socket:
+            socket.send('{"type":"connection_init"}')
+            socket.send(json.dumps({"type": "ping", "payload": {"grows the read buffer": "x" * 200_000}}))
+            assert [json.loads(socket.recv(LIMIT))["type"] for _ in range(2)] == ["connection_ack", "pong"]
+            socket.socket.sendall(operation * count)
+            eventually("the client is congested", lambda: node.metric("roost_slow_consumers_total") >= 1)
+            assert node.metric("roost_client_messages_total") < count
+            assert [json.loads(socket.recv(LIMIT))["type"] for _ in range(2 * count)] == ["next", "complete"] * count

@@ -216,13 +216,14 @@ class DuplexConnection: ClientConnection {
     /// `unreadReplyLimit`, stops reading from the client.
     func countUnread(_ bytes: Int) {
         unreadReplies += bytes
-        if unreadReplies > loop.settings.unreadReplyLimit { setReading(false) }
+        if hasTooManyUnreadReplies { setReading(false) }
     }
+
+    var hasTooManyUnreadReplies: Bool { unreadReplies > loop.settings.unreadReplyLimit }
 
     /// Whether the node may read from the client's socket.
     var mayRead: Bool {
-        !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving
-            && unreadReplies <= loop.settings.unreadReplyLimit
+        !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving && !hasTooManyUnreadReplies
     }
 
     override func hasRoom() {

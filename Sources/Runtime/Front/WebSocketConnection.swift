@@ -12,10 +12,14 @@ final class WebSocketConnection: DuplexConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Received bytes that will be decoded later, so that other connections can run first. Input is postponed when the
-    /// connection has reached its decompression limit (``inflatedPerTurn``), or when the client has sent many no-op
-    /// messages, such as empty or invalid ones (``NoOpMessages``).
+    /// Received bytes that will be decoded later. Input is postponed in these cases:
+    ///
+    /// - The connection has used up its time (``timePerTurn``) or its decompression limit (``inflatedPerTurn``).
+    /// - The client has sent many no-op messages, such as empty or invalid ones (``NoOpMessages``).
+    /// - The client has not read the replies to its earlier messages.
     private var postponed: [UInt8] = []
+    /// Whether the postponed input waits until the client has read its replies.
+    private var awaitsReader = false
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?
     /// Number of pings since the client last sent anything.
@@ -53,12 +57,18 @@ final class WebSocketConnection: DuplexConnection {
 
     /// How many decompressed bytes a connection may process before it yields to other connections: 512 KiB.
     private static let inflatedPerTurn = 524_288
+    /// How long a connection may process messages before it yields to other connections.
+    private static let timePerTurn = TimeAmount.milliseconds(20)
     private static let turnPause = TimeAmount.milliseconds(1)
+
+    private var mustAwaitReader: Bool { stage == .open && hasTooManyUnreadReplies }
 
     private func decodeOneTurn(_ bytes: UnsafeRawBufferPointer) {
         var (taken, inflated, noOps) = (0, 0, NoOpMessages())
+        let end = NIODeadline.now() + Self.timePerTurn
         while taken < bytes.count {
-            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver else {
+            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver, !mustAwaitReader, taken == 0 || .now() < end
+            else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
                 // Wait twice the usual pause. This gives priority to connections whose input is already postponed.
@@ -76,6 +86,8 @@ final class WebSocketConnection: DuplexConnection {
 
     private func decodePostponed() {
         guard stage != .closed else { return }
+        awaitsReader = mustAwaitReader
+        guard !awaitsReader else { return }
         guard !awaitsControlPlane else { return decodePostponed(at: .now() + Self.turnPause) }
         guard loop.postponedInputResumes <= .now() else { return decodePostponed(at: loop.postponedInputResumes) }
         let bytes = postponed
@@ -86,14 +98,14 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes, or
-    /// has decoded `eventsAtOnce` messages.
+    /// has decoded the protocol's `messagesAtOnce` messages.
     ///
     /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
     private func decodeFrames(_ bytes: UnsafeRawBufferPointer, _ noOps: inout NoOpMessages) -> Int? {
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
-                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: Self.eventsAtOnce, into: &events)
+                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: dialect.messagesAtOnce, into: &events)
             dispatch(events, &noOps)
             return count
         } catch {
@@ -124,9 +136,6 @@ final class WebSocketConnection: DuplexConnection {
     /// The limit for decompressed bytes that wait to be processed: 64 KiB, the same as the largest socket read. At this
     /// limit, decoding pauses until the messages are processed. This bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
-    /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
-    /// contain more than 10,000 of them.
-    private static let eventsAtOnce = 512
 
     private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {
         guard connection != nil else { return }
@@ -206,6 +215,10 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     override func setReading(_ isReading: Bool) {
+        if isReading, awaitsReader {
+            awaitsReader = false
+            decodePostponed(at: .now())
+        }
         // Do not resume reading while input is postponed. `decodePostponed` resumes it later.
         if !isReading || postponed.isEmpty { super.setReading(isReading) }
     }
