@@ -44,6 +44,9 @@ package protocol Ledger: AnyObject {
     /// The position of the last registry record that this node has from `origin`; 0 if it has none.
     func registryPosition(of origin: Origin) -> UInt64
 
+    /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
+    var lastTopicChange: UInt64 { get }
+
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
 

@@ -62,3 +62,57 @@ struct LateResultTests {
         #expect(bench.lines(guest).map { $0.prefix(23) } == ["refused TOPIC_NOT_FOUND"])
     }
 }
+
+@Suite("A loop that has not yet delivered the record that makes a topic private")
+struct StaleLoopTests {
+    let bench = Bench()
+    let guest: ConnectionID
+
+    init() {
+        bench.create("diary")
+        guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
+        bench.send(.follow("diary", presence: .observer, responds: true), from: guest)
+        _ = bench.announced()
+        bench.settle()
+    }
+
+    private func makePrivate() {
+        _ = bench.lines(guest)
+        _ = bench.ledger.changeTopic(topic("diary"), retention: nil, permission: .ownerOnly)
+    }
+
+    @Test("refuses a stranger's publish")
+    func publish() {
+        makePrivate()
+        bench.send(.say("diary"), from: guest)
+        #expect(bench.lines(guest).last?.hasPrefix("refused PERMISSION_DENIED") == true)
+    }
+
+    @Test("does not tell a stranger who joins the topic")
+    func presence() {
+        let owner = bench.open(0)
+        bench.send(.follow("diary", presence: .member), from: owner)
+        bench.settle()
+        makePrivate()
+        _ = bench.announced()
+        #expect(bench.lines(guest).count == 1 && bench.lists.values.allSatisfy { !$0.contains(guest) })
+    }
+
+    @Test("does not give a request to a stranger who was a responder")
+    func request() throws {
+        var held: PeerMessage?
+        bench.losesPeerMessage = { message in
+            held = held ?? message
+            return true
+        }
+        bench.send(.request(Command.Ask(topic: topic("diary"), payload: Array("1".utf8))), from: bench.open(0))
+        makePrivate()
+        var requestCount = 0
+        bench.onNotice = { _, notice in
+            if case .request = notice { requestCount += 1 }
+        }
+        let request = try #require(held)
+        bench.run { $0.route(request, at: bench.now, into: &$1) }
+        #expect(requestCount == 0)
+    }
+}

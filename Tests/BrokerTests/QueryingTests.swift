@@ -204,6 +204,21 @@ struct QueryingTests {
         #expect(bench.queries.map { $0.task.topics[0].name.text } == ["orders", "news"])
     }
 
+    @Test("survives a change of permissions that ends a query while the client cancels it")
+    func revocationWhileCancelling() {
+        var settings = ShardSettings()
+        settings.queriesPerConnection = 2
+        let bench = Bench(settings: settings)
+        for name in ["news", "orders"] { bench.create(name) }
+        let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
+        for name in ["news", "orders"] { bench.send(query("SELECT a FROM \(name)"), from: guest, id: "1") }
+        bench.send(query("SELECT a FROM unknown"), from: guest, id: "2")
+        _ = bench.ledger.changeTopic(topic("orders"), retention: nil, permission: .ownerOnly)
+        bench.ledger.hidesTopicChanges = true
+        bench.send(.cancelQuery(Array("1".utf8)), from: guest)
+        #expect(bench.queryCalls == ["cancel 0", "cancel 1"])
+    }
+
     @Test("counts empty values towards the size of a chunk")
     func emptyValues() {
         let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]

@@ -30,6 +30,7 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
+        applyTopicChanges(&turn)
         for event in events {
             switch event.key.scope.kind {
             case .member: presence.memberChanged(event, &turn)

@@ -89,7 +89,7 @@ extension Shard {
     /// Returns a running query and its session, if the session may still get the query's results.
     private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
         // Queries read the log directly, so a result can be newer than the permissions that this loop knows.
-        deliver(ledger.drainMailbox(), &turn)
+        applyTopicChanges(&turn)
         checkQueries([id], &turn)
         guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return nil }
         return (running, sessionIndex)
@@ -169,8 +169,9 @@ extension Shard {
             count += 1
         }
         for query in queries.running(id, of: connection) {
+            // Ending one query starts the next, which can deliver a change of permissions and so end other queries.
+            guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
-            let number = queries[query]!.chunks
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
             count += 1
         }

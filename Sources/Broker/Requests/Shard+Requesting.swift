@@ -70,6 +70,7 @@ extension Shard {
     package func route(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
+        applyTopicChanges(&turn)
         switch peerMessage {
         case .request(let request): requests.deliverToResponder(request, sessions, &turn)
         case .reply(let id, let payload, let isLast, let session):

@@ -173,8 +173,7 @@ extension Shard {
         _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> Result<Value, Refusal> {
-        // The change of permissions may still be in the mailbox.
-        deliver(ledger.drainMailbox(), &turn)
+        applyTopicChanges(&turn)
         guard let refusal = readRefusal(sessionIndex, name, generation: generation) else { return result }
         return .failure(refusal)
     }

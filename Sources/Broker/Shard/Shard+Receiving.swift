@@ -16,6 +16,7 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
+        applyTopicChanges(&turn)
         var publishes = PublishBatch()
         for (connection, request) in requests {
             guard let sessionIndex = sessions.index(of: connection) else { continue }

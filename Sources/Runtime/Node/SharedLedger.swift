@@ -33,6 +33,8 @@ package final class SharedLedger: Sendable {
     private let restart: UInt64
     /// The oldest version of the wire format between nodes that any live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
+    /// See ``Ledger/lastTopicChange``. Loops read it for every input, so reading it takes no lock.
+    let lastTopicChange = Atomic<UInt64>(0)
 
     private struct State {
         var sequencer: Sequencer
@@ -90,6 +92,9 @@ package final class SharedLedger: Sendable {
         let (result, woken, hasMail) = state.withLock { state in
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
+            if let change = batch.last(where: { $0.transition != nil }) {
+                lastTopicChange.store(change.sequence, ordering: .releasing)
+            }
             let woken = state.mailboxes.append(batch, from: loop)
             if !batch.isEmpty { queues.enqueue(batch) }
             return (result, woken, !batch.isEmpty)
@@ -236,6 +241,8 @@ package final class LoopLedger: Ledger, Sendable {
             sequencer.destroy(name, authorizedBy: known, at: now, into: &batch)
         }
     }
+
+    package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
 
     package func endTurn() {
         if mustWakeLog.exchange(false, ordering: .relaxed) { shared.wakeLog() }

@@ -341,6 +341,8 @@ private final class LoneLedger: Ledger {
         .failure(.notSupported("not here"))
     }
 
+    var lastTopicChange: UInt64 { mailbox.last { $0.transition != nil }?.sequence ?? 0 }
+
     func drainMailbox() -> [Sequenced] {
         defer { mailbox = [] }
         return mailbox

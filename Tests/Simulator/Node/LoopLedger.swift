@@ -47,6 +47,8 @@ final class LoopLedger: Ledger {
         write(name) { sequencer, wall, batch in sequencer.destroy(name, authorizedBy: known, at: wall, into: &batch) }
     }
 
+    var lastTopicChange: UInt64 { ledger.lastTopicChange }
+
     func drainMailbox() -> [Sequenced] { ledger.mailboxes.drain(loop) }
 
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {

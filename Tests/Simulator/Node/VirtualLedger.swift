@@ -7,6 +7,7 @@ import Model
 final class VirtualLedger: ReplicaLedger {
     var sequencer: Sequencer
     var mailboxes: LoopMailboxes
+    private(set) var lastTopicChange: UInt64 = 0
     /// Why writes are refused at present; nil if they are accepted.
     var trouble: String?
     /// Called with every batch of records, in the order of their local sequence numbers.
@@ -67,6 +68,7 @@ final class VirtualLedger: ReplicaLedger {
     func sequence<Result>(_ body: (inout Sequencer, WallTime, inout [Sequenced]) -> Result) -> Result {
         var batch: [Sequenced] = []
         let result = body(&sequencer, wall, &batch)
+        if let change = batch.last(where: { $0.transition != nil }) { lastTopicChange = change.sequence }
         if !batch.isEmpty { onBatch(batch, mailboxes.append(batch)) }
         return result
     }
