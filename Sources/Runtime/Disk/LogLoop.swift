@@ -12,6 +12,8 @@ struct LogLoop: ~Copyable {
     private var pending = Deque<Sequenced>()
     private var reads: ReadQueue
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
+    /// Whether the time for surveys ran out, so that some of them may not have been tried.
+    private var hasPostponedSurveys = false
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
@@ -38,6 +40,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
+    /// How long the thread answers reads before it returns to its other work. Surveys get the same time.
+    private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
         log: Log, reads: ReadQueue, settings: LogThread.Settings, clocks: @escaping @Sendable () -> Now,
@@ -71,16 +75,16 @@ struct LogLoop: ~Copyable {
                 execute(command, written)
             }
             write(written)
+            // Start the sync and report its result before any read, because publishers wait for both.
+            startSyncIfDue(syncs)
+            notifyDurable()
+            checkSyncDuration()
             answerReads { mailbox.hasUrgentElement }
             answerSurveys()
             if clocks().monotonic >= scrubAt, let ticket = beginScrub() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
-            if let ticket = nextSync(at: clocks().monotonic) {
-                syncStartedAt = clocks().monotonic
-                syncs.put(ticket)
-            }
-            notifyDurable()
-            checkSyncDuration()
+            // A deferred sync may have become due during the reads. `nextWakeup` sets no timer for an overdue sync.
+            startSyncIfDue(syncs)
             if clocks().monotonic >= compactAt, !hasFailed {
                 if let ticket = compact() {
                     isCompacting = true
@@ -99,9 +103,15 @@ struct LogLoop: ~Copyable {
         shutDown()
     }
 
+    private mutating func startSyncIfDue(_ syncs: DiskMailbox<SyncTicket?>) {
+        guard let ticket = nextSync(at: clocks().monotonic) else { return }
+        syncStartedAt = clocks().monotonic
+        syncs.put(ticket)
+    }
+
     /// Returns the time at which the thread must wake up even if no command arrives.
     private mutating func nextWakeup(after now: MonotonicTime) -> MonotonicTime {
-        guard !reads.hasReady else { return now }
+        guard !reads.hasReady, !hasPostponedSurveys else { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -263,13 +273,19 @@ struct LogLoop: ~Copyable {
         notify(.failed(error))
     }
 
+    /// Answers the surveys in order, until ``readTimeLimit`` is reached.
     private mutating func answerSurveys() {
+        hasPostponedSurveys = false
         guard !surveys.isEmpty else { return }
         let now = clocks().wall
+        let deadline = clocks().monotonic + Self.readTimeLimit
         var waiting: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
         for (read, reply) in surveys {
-            if let page = log.survey(read, at: now) {
+            if hasPostponedSurveys {
+                waiting.append((read, reply))
+            } else if let page = log.survey(read, at: now) {
                 reply(page)
+                hasPostponedSurveys = clocks().monotonic >= deadline
             } else if log.failure != nil {
                 reply(nil)
             } else {
@@ -279,16 +295,18 @@ struct LogLoop: ~Copyable {
         surveys = waiting
     }
 
-    /// Starts the queued reads one at a time, and stops when an urgent command arrives. Reads that need no disk access
-    /// are answered at once.
+    /// Starts the queued reads one at a time, until an urgent command arrives or ``readTimeLimit`` is reached. Reads
+    /// that need no disk access are answered at once.
     private mutating func answerReads(unless hasUrgentCommand: () -> Bool) {
         reads.retry(appended: log.appendedThrough, repaired: log.repairVersion, isStalled: isStalled || hasFailed)
+        guard reads.hasReady else { return }
+        let deadline = clocks().monotonic + Self.readTimeLimit
         while let read = reads.next() {
             switch read {
             case .journal(let scan, let reply, let buffer): answer(scan, from: buffer, reply)
             case .topic(let topic, let reply): answer(topic, reply)
             }
-            if hasUrgentCommand() { return }
+            if hasUrgentCommand() || clocks().monotonic >= deadline { return }
         }
     }
 

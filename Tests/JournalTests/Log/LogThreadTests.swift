@@ -68,6 +68,37 @@ struct LogThreadTests {
         #expect(storage.contents.keys.contains { $0.hasPrefix("checkpoint") })
     }
 
+    @Test("does its other work between slow reads")
+    func slowReads() throws {
+        let spent = Mutex(Duration.zero)
+        let thread = LogThread(
+            log: try Log.open(storage).log, storage: storage,
+            clocks: { Now(monotonic: LinkClock.now() + spent.withLock { $0 }, wall: .at(2_000)) }, notify: { _ in })
+        let deadline = LinkClock.now() + testTimeout
+        // Hold the thread, so that it receives all requests at once.
+        let (entered, gate) = (DiskMailbox<Bool>(), DiskMailbox<Bool>())
+        thread.statistics(of: []) { _ in
+            entered.put(true)
+            _ = gate.drain(until: deadline)
+        }
+        _ = entered.drain(until: deadline)
+        let answers = DiskMailbox<String>()
+        let answerSlowly: @Sendable (String) -> Void = { name in
+            spent.withLock { $0 += Duration.milliseconds(5) }
+            answers.put(name)
+        }
+        let request = TopicRead(
+            topic: .news, generation: 1, mode: .resolve(.last(1), through: 0), messageLimit: 1, byteLimit: 1)
+        let survey = SurveyRead(topic: .news, generation: 1, cursor: Cursor(), through: 0, limit: 1)
+        for _ in 0..<2 { thread.read(request) { _ in answerSlowly("read") } }
+        for _ in 0..<3 { thread.survey(survey) { _ in answerSlowly("survey") } }
+        gate.put(true)
+        var all: [String] = []
+        while all.count < 5, LinkClock.now() < deadline { all += answers.drain(until: deadline) }
+        #expect(all == ["read", "survey", "read", "survey", "survey"])
+        thread.close()
+    }
+
     @Test("syncs records without a waiting publisher together with the next urgent one")
     func patient() throws {
         var author = Author()
