@@ -189,6 +189,26 @@ struct ReadingTests {
         #expect(ahead.cursor == Cursor([Origin.first.partition: 9]) && ahead.gaps.isEmpty)
     }
 
+    @Test(
+        "get exactly the newest messages of a large topic", arguments: [1, 2, 129, 700, 1_449, 1_450, 1_500, Int.max])
+    mutating func resolvingLast(count: Int) throws {
+        var batch = [author.creation()]
+        var shown: [Int] = []
+        // Every third message is from the second node. Fifty messages in the middle have expired.
+        for number in 1...1_500 {
+            let isExpired = (1_001...1_050).contains(number)
+            let origin: Origin = number.isMultiple(of: 3) ? .second : .first
+            let expiry: Int64? = isExpired ? 1_900 : nil
+            batch.append(author.message(origin, time: UInt64(number), expiry: expiry))
+            if !isExpired { shown.append(number) }
+        }
+        try log.append(batch)
+        let skipped = shown.suffix(count).first! - 1
+        let cursor = try log.resolve(.last(count)).cursor
+        #expect(cursor[Origin.first.partition] == UInt64(skipped - skipped / 3))
+        #expect(cursor[Origin.second.partition] == UInt64(skipped / 3))
+    }
+
     @Test("do not see an earlier generation's messages after a topic is created again")
     mutating func generations() throws {
         try log.append([author.creation(), author.message(), author.destruction(), author.creation(generation: 2)])

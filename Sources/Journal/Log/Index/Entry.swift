@@ -51,6 +51,7 @@ extension Entry: Packable {
     enum Column {
         static let expiry = 4
         static let segment = 5
+        static let flags = 9
     }
 
     /// The valid range of each checked column, used to validate entries that are read from a file. The checked columns

@@ -74,6 +74,29 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
+    /// Counts the elements in `range` that match. If `allMatch` returns true for a block, its elements are counted
+    /// without unpacking them.
+    func countMatches(in range: Range<Int>, allMatch: (PackedBlock) -> Bool, matches: (Element) -> Bool) -> Int {
+        var total = 0
+        var start = range.lowerBound
+        while start < range.upperBound {
+            var end = range.upperBound
+            var isWholeMatch = false
+            if start < packed.count {
+                let block = locate(start).block
+                end = Swift.min(end, blocks[block].numbers.upperBound - packed.lowerBound)
+                isWholeMatch = allMatch(blocks[block].rows)
+            }
+            if isWholeMatch {
+                total += end - start
+            } else {
+                for index in start..<end where matches(self[index]) { total += 1 }
+            }
+            start = end
+        }
+        return total
+    }
+
     /// Removes the elements at the given indices, which must ascend. Only the affected blocks and small adjacent blocks
     /// are recompressed.
     package mutating func remove(at indices: [Int]) {

@@ -137,6 +137,21 @@ struct PartitionIndex: Sendable {
             }
     }
 
+    /// Counts the entries in `range` that history shows: those that are not expired, hidden or damaged.
+    func countShown(in range: Range<Int>, at now: WallTime) -> Int {
+        let time = Entry.column(ofExpiry: now.milliseconds)
+        return storage.countMatches(
+            in: range,
+            allMatch: { block in
+                // `hasCopies` is the lowest flag, and does not hide an entry.
+                block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
+                    && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
+            },
+            matches: { entry in
+                !entry.isExpired(at: now) && entry.flags.isDisjoint(with: [.hiddenFromHistory, .damaged])
+            })
+    }
+
     /// Binary search: the index of the first entry for which `isAfter` returns true. `isAfter` must return false for
     /// all earlier entries.
     func firstIndex(where isAfter: (Entry) -> Bool) -> Int {

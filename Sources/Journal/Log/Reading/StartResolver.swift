@@ -41,22 +41,25 @@ struct StartResolver {
 
     /// Finds the topic's newest `limit` messages. Returns, for each partition, the index of the first of these
     /// messages.
+    ///
+    /// Each round looks `step` entries back in every partition, and takes these entries from the partition in which it
+    /// finds the newest time. No other partition has `step` newer entries, so a round never goes back too far.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
-        var left = max(0, limit)
+        guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
+        var left = limit
         while left > 0 {
-            var best: Int?
+            let step = max(1, left / next.count)
+            var best: (number: Int, index: Int, stamp: Stamp)?
             for number in next.indices where next[number] > 0 {
-                guard let current = best else {
-                    best = number
-                    continue
-                }
-                if stamp(number, next[number] - 1) > stamp(current, next[current] - 1) { best = number }
+                let index = max(0, next[number] - step)
+                let candidate = stamp(number, index)
+                if let current = best, current.stamp >= candidate { continue }
+                best = (number: number, index: index, stamp: candidate)
             }
-            guard let number = best else { break }
-            next[number] -= 1
-            let entry = topic.partitions[number][next[number]]
-            if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromHistory, .damaged]) { left -= 1 }
+            guard let found = best else { break }
+            left -= topic.partitions[found.number].countShown(in: found.index..<next[found.number], at: now)
+            next[found.number] = found.index
         }
         return next
     }
