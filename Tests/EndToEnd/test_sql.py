@@ -213,6 +213,16 @@ def test_lenses_aggregates_have_neither_key_nor_metadata(loaded):
     assert all(set(each) == {"value", "rownum"} for each in records)
 
 
+def test_the_time_limit_interrupts_reading_the_fields_of_one_row():
+    with Cluster(1) as cluster:
+        publish(cluster[0], "wide", [{"a": [1] * 300_000}])
+        # Too few instructions for SQLite's progress handler, but each one reads the whole array.
+        total = "+".join(["(" + "+".join(["a[299999]"] * 20) + ")"] * 20)
+        heard = conversation(cluster[0], {"sql": f"SET max.query.time = 1s; SELECT 1 FROM wide WHERE {total} = 0"})
+        assert [each["type"] for each in heard[-2:]] == ["SENTINEL", "END"]
+        assert heard[-2]["data"]["reason"]["type"] == "max.query.time"
+
+
 def test_lenses_reports_errors_and_limits(loaded):
     heard = conversation(loaded, {"sql": "SELECT * FROM nowhere"})
     assert [each["type"] for each in heard] == ["ERROR", "END"] and "TABLE_NOT_FOUND" in heard[0]["data"]

@@ -28,6 +28,8 @@ final class QueryGuard: @unchecked Sendable {
     private var uncheckedWork = 0
     /// Why the query must stop. Set by callbacks from SQLite, which cannot throw.
     var stop: QueryStop?
+    /// Lets waiting queries run if this query's time slice is over. ``step(_:)`` calls it.
+    var yieldTurn: () -> Void = {}
 
     init(limits: QueryLimits, settings: QuerySettings) {
         self.limits = limits
@@ -47,14 +49,15 @@ final class QueryGuard: @unchecked Sendable {
         if time > 0 { throw .limit(.time(.milliseconds(time))) }
     }
 
-    /// Counts processed bytes, and checks after each MiB whether the query must stop. Call it in loops over messages or
-    /// text.
+    /// Counts processed bytes. After each MiB, lets other queries run and checks whether the query must stop. Call it
+    /// in loops over messages or text.
     ///
     /// - Parameter work: the approximate number of bytes processed since the last call.
     func step(_ work: Int = 1_024) throws(QueryStop) {
         uncheckedWork += work
         guard uncheckedWork >= 1 << 20 else { return }
         uncheckedWork = 0
+        yieldTurn()
         try check()
     }
 

@@ -175,6 +175,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private func preparedPlan() throws(QueryStop) -> QueryPlan {
         if let plan { return plan }
+        guardian.yieldTurn = { [unowned self] in self.service.turns.yield(ObjectIdentifier(self), of: self.share) }
         let plan = try QueryPlan(
             task, source: service.source, guardian: guardian, memory: memory, settings: service.settings,
             tick: { [unowned self] in self.tick() })

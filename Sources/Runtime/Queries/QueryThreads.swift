@@ -76,9 +76,9 @@ final class QueryThreads: Sendable {
 
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
-/// A query needs a *turn* (a time slice) to run. Whenever SQLite calls the progress handler, the query can hand its
-/// turn to a waiting query. If SQLite does not call the handler in time, the next query starts anyway, and both run at
-/// the same time.
+/// A query needs a *turn* (a time slice) to run. The query can hand its turn to a waiting query whenever SQLite calls
+/// the progress handler, and after each MiB that it processes. If neither happens in time, the next query starts
+/// anyway, and both run at the same time.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)

@@ -30,6 +30,10 @@ final class TopicCursor {
     /// caller must still compare the values.
     func lookUp(_ value: ColumnValue, in column: Int) throws(QueryStop) {
         guard let index = try table.index(over: column) else { return try scan(from: nil, until: nil) }
+        switch value {
+        case .text(let bytes), .json(let bytes): try table.guardian.step(bytes.count)
+        case .null, .bool, .integer, .real: break
+        }
         topicScan = nil
         self.index = index
         number = 0
@@ -64,8 +68,10 @@ final class TopicCursor {
         row = rowIndex < 0 ? nil : index?.row(rowIndex)
     }
 
-    func value(of column: Int) -> ColumnValue {
+    func value(of column: Int) throws(QueryStop) -> ColumnValue {
         guard let row else { return .null }
+        // SQLite counts this call as one instruction, but finding a field can mean reading the whole message.
+        try table.guardian.step(row.payload.count + (row.key?.count ?? 0))
         let value = row.value(
             of: table.columns[column].column, parsed: &parsed, numbersPartitions: table.numbersPartitions)
         table.recordKind(of: value, in: column)

@@ -51,10 +51,7 @@ enum TopicModule {
             return TopicModule.run(cursor.table) { () throws(QueryStop) in try cursor.advance() }
         }
         module.xEof = { TopicModule.cursor($0!).row == nil ? 1 : 0 }
-        module.xColumn = { cursor, context, column in
-            TopicModule.setResult(TopicModule.cursor(cursor!).value(of: Int(column)), to: context!)
-            return SQLITE_OK
-        }
+        module.xColumn = { TopicModule.readColumn($0!, $1!, $2) }
         module.xRowid = { cursor, number in
             number!.pointee = TopicModule.cursor(cursor!).number
             return SQLITE_OK
@@ -200,6 +197,16 @@ enum TopicModule {
     }
 
     // MARK: Values
+
+    private static func readColumn(
+        _ pointer: UnsafeMutablePointer<sqlite3_vtab_cursor>, _ context: OpaquePointer, _ column: CInt
+    ) -> CInt {
+        let cursor = Self.cursor(pointer)
+        return run(cursor.table) { () throws(QueryStop) in
+            let value = try cursor.value(of: Int(column))
+            Self.setResult(value, to: context)
+        }
+    }
 
     private static func value(_ value: OpaquePointer?) -> ColumnValue {
         switch sqlite3_value_type(value) {
