@@ -141,7 +141,8 @@ extension Replication {
                 lanes[index].told.announceVector(interval: settings.vectorInterval, at: turn.now)
             }
         case .interest(let base, let version, let added, let removed):
-            applyInterest(base: base, version: version, added: added, removed: removed, on: index, ledger: turn.ledger)
+            lanes[index].queueInterest(base: base, version: version, added: added, removed: removed)
+            advanceInterest(on: index, in: &turn)
         case .interestConfirmed(let version, let highWatermarks):
             applyHighWatermarks(highWatermarks, on: index, in: &turn)
             lanes[index].told.confirmed(interest: version)
@@ -225,20 +226,10 @@ extension Replication {
         lanes[index].append(.fetch(fetch.memoryPartition, after: fetch.after))
     }
 
-    /// Applies a change of a peer's interest (its subscribed filters). Replies with the last offsets of the topics that
-    /// this node now starts forwarding to the peer.
-    private mutating func applyInterest(
-        base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: LaneIndex,
-        ledger: any ReplicaLedger
-    ) {
-        guard lanes[index].acceptsItems(settings) else {
-            return lanes[index].interest.drop()
-        }
-        let marks = lanes[index].interest.unwanted(ledger.highWatermarks(matching: added))
-        lanes[index].interest.apply(base: base, version: version, added: added, removed: removed)
-        guard lanes[index].interest.version == version else { return }
-        let answer: [LaneItem] = LaneItem.interestConfirmed(version: version, highWatermarks: marks)
-        lanes[index].append(answer)
+    /// Works on the queued changes of a peer's interest (its subscribed filters).
+    mutating func advanceInterest(on index: LaneIndex, in turn: inout ReplicationTurn) {
+        let topics = publishedTopics
+        lanes[index].advanceInterest(topics: topics, ledger: turn.ledger, settings: settings, at: turn.now)
     }
 }
 

@@ -12,6 +12,7 @@ package struct Replication {
     var syncedRecords: SyncedRecords
     /// The newest records that this node has written.
     private(set) var tail: RecordTail
+    private(set) var publishedTopics = PublishedTopics()
     var pulls = RecordPulls()
     var repairs = RepairRequests()
     var interests = InterestAnnouncements()
@@ -112,7 +113,7 @@ package struct Replication {
         guard lanes[index].isReachable != isReachable else { return }
         lanes[index].isReachable = isReachable
         if !isReachable {
-            lanes[index].interest.drop()
+            lanes[index].dropInterest()
             subscribers.forget(peer)
             lanes[index].peerMessages.removeAll()
             pulls.end(from: peer)
@@ -127,7 +128,12 @@ package struct Replication {
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
         let end = tail.end
-        for entry in batch where entry.record.origin == own { tail.append(entry) }
+        for entry in batch {
+            if let transition = entry.transition { publishedTopics.apply(transition) }
+            guard entry.record.origin == own else { continue }
+            tail.append(entry)
+            publishedTopics.published(entry.record)
+        }
         if tail.end > end { flush(in: &turn) }
     }
 
@@ -205,8 +211,12 @@ package struct Replication {
 
     /// Performs everything that is due: heartbeats, resends, new connections, and pulls from other peers.
     package mutating func advance(in turn: inout ReplicationTurn) {
-        // Often only a delayed acknowledgement is due. In that case, skip the other tasks.
-        if nextAcknowledgement <= turn.now, turn.now < nextPeriodicTasks { return flush(in: &turn) }
+        let isShortTaskDue = nextShortTask <= turn.now
+        for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
+            advanceInterest(on: index, in: &turn)
+        }
+        // Often only a delayed acknowledgement or a slice of a scan is due. In that case, skip the other tasks.
+        if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
         replicated.update(from: registry)
@@ -303,13 +313,14 @@ package struct Replication {
 
     /// When ``advance(in:)`` must be called next. Calls to other methods do not replace that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        hasLanes ? min(nextPeriodicTasks, nextAcknowledgement) : .distantFuture
+        hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
 
-    private var nextAcknowledgement: MonotonicTime {
-        lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline) }
+    /// When the next delayed acknowledgement, or the next slice of a scan for a peer's wildcards, is due.
+    private var nextShortTask: MonotonicTime {
+        lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
     }
 
     /// Whether there is a lane (a replication connection) to any peer.

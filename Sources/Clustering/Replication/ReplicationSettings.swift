@@ -80,6 +80,10 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of partitions per peer for which this node tracks missing messages. If further partitions
     /// have gaps, their missing messages are reported as lost.
     package var maximumMemoryGaps = 16_384
+    /// How many memory topics this node checks against the new wildcards of one peer per ``interestScanInterval``.
+    package var interestScanTopics = 512
+    /// The time between two slices of a scan for the memory topics that match a peer's new wildcards.
+    package var interestScanInterval: Duration = .milliseconds(5)
     /// The size limit, in bytes, of the queue in which messages for one peer's event loops wait to be sent. If the
     /// queue is full, further messages go back to the event loops that sent them.
     package var peerMessageBytes = 16 * 1_024 * 1_024

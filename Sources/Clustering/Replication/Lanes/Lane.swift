@@ -19,6 +19,7 @@ struct Lane {
     var reads = PeerReads()
     var told = AnnouncementProgress()
     var interest = PeerInterest()
+    private var interestUpdates = InterestUpdates()
     var digests = DigestComparison()
     /// The peer's latest report of its position in each journal. A journal holds the records that one process wrote for
     /// one group of topics.
@@ -112,6 +113,38 @@ struct Lane {
     /// Starts pushing this node's records, beginning after the positions that the peer already has.
     mutating func startPush(from vector: VersionVector, of own: Origin, tail: RecordTail) {
         window.restart(ownDurable: push.start(from: vector, of: own, tail: tail))
+    }
+
+    // MARK: The peer's interest
+
+    /// When ``advanceInterest(topics:ledger:settings:at:)`` must be called next.
+    var nextInterestScan: MonotonicTime { interestUpdates.nextDeadline }
+
+    /// Queues a change of the peer's interest (its subscribed filters).
+    mutating func queueInterest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]) {
+        let applied = interest.version
+        interestUpdates.append(base: base, version: version, added: added, removed: removed, applied: applied)
+    }
+
+    /// Works on the queued changes of the peer's interest. Confirms each change that takes effect, with the last
+    /// offsets of the topics that this node now starts forwarding to the peer.
+    mutating func advanceInterest(
+        topics: PublishedTopics, ledger: any ReplicaLedger, settings: ReplicationSettings, at now: MonotonicTime
+    ) {
+        guard acceptsItems(settings) else { return dropInterest() }
+        while let names = interestUpdates.advance(&interest, topics: topics, settings: settings, at: now) {
+            let filters = names.map { TopicFilter($0) }
+            let marks: [HighWatermark] = filters.isEmpty ? [] : ledger.highWatermarks(matching: filters)
+            let answer: [LaneItem] = LaneItem.interestConfirmed(version: interest.version, highWatermarks: marks)
+            append(answer)
+        }
+    }
+
+    /// Drops this node's copy of the peer's filters, and the queued changes. The next heartbeat reports version 0 to
+    /// the peer, which then sends all its filters again.
+    mutating func dropInterest() {
+        interest = PeerInterest()
+        interestUpdates = InterestUpdates()
     }
 
     // MARK: Sending

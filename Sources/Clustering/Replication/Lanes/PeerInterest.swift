@@ -12,12 +12,8 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Filters `marks`, the high watermarks (last offsets) of topics. Keeps a watermark only if the peer does not
-    /// subscribe to its topic yet.
-    ///
-    /// If the peer already subscribes to a topic, messages below the watermark may still be on their way to the peer.
-    /// The watermark would make the peer think that these messages are missing.
-    package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
+    /// Whether the peer has announced this very filter.
+    package func contains(_ filter: TopicFilter) -> Bool { wanted[filter] != nil }
 
     /// Updates the filters from version `base` to `version`. If `base` is 0, `added` replaces all filters. Any other
     /// `base` must equal the current version, or the update is ignored.
@@ -29,10 +25,6 @@ package struct PeerInterest {
         self.version = version
         verdicts.removeAll(keepingCapacity: true)
     }
-
-    /// Drops this node's copy of the peer's filters. The next heartbeat reports version 0 to the peer, which then sends
-    /// all its filters again.
-    package mutating func drop() { self = PeerInterest() }
 
     /// Whether the peer needs a topic's messages.
     package mutating func wants(_ topic: TopicName) -> Bool {

@@ -1,0 +1,116 @@
+import Clustering
+import Journal
+import Model
+import Testing
+
+@Suite("A node that receives new wildcards from a peer")
+struct InterestScanTests {
+    private static let interval: Duration = .milliseconds(5)
+
+    /// Two nodes that check 10 topics per slice. The left node has published to the memory topics `a/0` to `a/24`.
+    private func makeBench() throws -> LaneBench {
+        var settings = ReplicationSettings()
+        settings.interestScanTopics = 10
+        settings.interestScanInterval = Self.interval
+        var bench = LaneBench(settings)
+        bench.settle()
+        for number in 0..<25 {
+            try create("a/\(number)", &bench)
+            try publish("a/\(number)", &bench)
+        }
+        return bench
+    }
+
+    private func create(_ name: String, _ bench: inout LaneBench) throws {
+        let topic = try TopicName(name)
+        bench.left.write { sequencer, wall, batch in
+            _ = sequencer.create(
+                topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(), at: wall,
+                into: &batch)
+        }
+        bench.settle()
+    }
+
+    private func publish(_ name: String, _ bench: inout LaneBench) throws {
+        let topic = try TopicName(name)
+        let draft = Draft(
+            topic: topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: [49])
+        bench.left.write { _ = $0.publish(draft, at: $1, into: &$2) }
+        bench.settle()
+    }
+
+    private func subscribe(_ text: String, id: UInt64, _ bench: inout LaneBench) throws {
+        let filter = try TopicFilter(text)
+        let change = InterestChange(loop: 0, id: id, added: [filter], removed: [])
+        bench.right.act { $0.interested([change], in: &$1) }
+        bench.settle()
+    }
+
+    private func run(slices: ClosedRange<Int>, _ bench: inout LaneBench) {
+        for slice in slices {
+            let now = MonotonicTime.zero + Self.interval * slice
+            bench.left.advance(to: now)
+            bench.settle(at: now)
+        }
+    }
+
+    /// The last offset of the left node that the right node knows in a topic.
+    private func lastOffset(_ name: String, _ bench: LaneBench) throws -> UInt64? {
+        let topic = try TopicName(name)
+        let partition = Partition(origin: bench.left.ledger.origin, generation: 1)
+        return bench.right.ledger.highWatermark(of: MemoryPartition(topic: topic, partition: partition))
+    }
+
+    @Test("scans its topics in slices, and confirms with the offsets that they have at the end")
+    func slices() throws {
+        var bench = try makeBench()
+        try subscribe("a/#", id: 1, &bench)
+        #expect(bench.right.confirmed.isEmpty)
+        let deadline = bench.left.replication.nextDeadline(after: .zero)
+        #expect(deadline == MonotonicTime.zero + Self.interval)
+        try publish("a/0", &bench)
+        try create("a/new", &bench)
+        try publish("a/new", &bench)
+        run(slices: 1...2, &bench)
+        #expect(bench.right.confirmed == [1])
+        let offsets = try ["a/0", "a/24", "a/new"].map { try lastOffset($0, bench) }
+        #expect(offsets == [2, 1, 1])
+        try publish("a/0", &bench)
+        let forwarded = try lastOffset("a/0", bench)
+        #expect(forwarded == 3)
+    }
+
+    @Test("needs only one more scan for all wildcards that arrive during a scan")
+    func merging() throws {
+        var bench = try makeBench()
+        for id in 1...100 as ClosedRange<UInt64> { try subscribe("z\(id)/#", id: id, &bench) }
+        run(slices: 1...2, &bench)
+        #expect(bench.right.confirmed == [1])
+        run(slices: 3...4, &bench)
+        #expect(bench.right.confirmed.count == 100)
+    }
+
+    @Test("does not scan deleted topics, or topics without messages")
+    func skipping() throws {
+        var bench = try makeBench()
+        for number in 0..<20 {
+            let topic = try TopicName("a/\(number)")
+            bench.left.write { _ = $0.destroy(topic, at: $1, into: &$2) }
+            try create("empty/\(number)", &bench)
+        }
+        try subscribe("#", id: 1, &bench)
+        #expect(bench.right.confirmed == [1])
+        let offset = try lastOffset("a/24", bench)
+        #expect(offset == 1)
+    }
+
+    @Test("needs no scan for a filter without wildcards")
+    func exact() throws {
+        var bench = try makeBench()
+        try subscribe("a/24", id: 1, &bench)
+        #expect(bench.right.confirmed == [1])
+        let offset = try lastOffset("a/24", bench)
+        #expect(offset == 1)
+    }
+}
