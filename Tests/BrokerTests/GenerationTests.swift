@@ -77,6 +77,23 @@ extension GroupTests {
         #expect(letters(bench, bob).isEmpty && letters(bench, alice).count == 1)
     }
 
+    @Test("write their record again before the records of deleted topics push it out")
+    func crowdedOutByDeletedTopics() {
+        let bench = bench { $0.groupRefresh = 20 }
+        bench.create("work")
+        _ = join(bench, 0, acknowledges: true)
+        func ownRecordCount() -> Int { records(bench).count { $0.contains(#""topic":"work""#) } }
+        bench.wait(.seconds(2))
+        let before = ownRecordCount()
+        for number in 1...24 {
+            bench.publish("$groups", #"{"topic":"gone","group":"g\#(number)","generation":1,"start":"","done":""}"#)
+        }
+        bench.deliver()
+        // The first turn finds that the record is due, and the second writes it.
+        for _ in 0..<2 { bench.wait(.seconds(2)) }
+        #expect(ownRecordCount() == before + 1)
+    }
+
     @Test("give a member of an earlier topic of that name nothing of the next one")
     func earlierMember() throws {
         let bench = bench()

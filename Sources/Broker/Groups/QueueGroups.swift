@@ -564,12 +564,13 @@ package struct QueueGroups {
 
     /// Merges a group's record that a node has written to `$groups`.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
+        // Every record pushes older ones towards the retention limit, even if its own topic was deleted.
+        if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
         // A topic's definition always arrives before the records of its groups. If the topic is missing, it was
         // deleted.
         guard topics[key.topic]?.definition.generation == record.generation else { return }
-        if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         let hasMembers = members[key] != nil
         switch records.merge(record, from: item, hasMembers: hasMembers, topics, at: turn.now.monotonic) {
         case .none: break
