@@ -13,6 +13,8 @@ extension Shard {
                 groups.keepDeadLetter(work, of: key)
                 continue
             }
+            // The topic may have been replaced by another with the same name, whose readers must not see this message.
+            guard topics[key.topic]?.definition.generation == message.generation else { continue }
             // The same dead letter can be written twice, after a crash or when another node takes over. The message id
             // lets the broker recognize the duplicate.
             let draft = Draft(
