@@ -167,6 +167,12 @@ def conversation(node, request, **options):
         return [json.loads(message) for message in connection]
 
 
+def test_a_result_is_valid_json_even_if_sqlite_produces_invalid_json(node):
+    rows = "WITH t(k, n) AS (VALUES (NULL, 1), ('a', 2), (NULL, 3), ('b', 4)) "
+    for window in ["", "OVER (ORDER BY n ROWS 1 PRECEDING)"]:
+        assert ask(node, rows + f"SELECT json_group_object(k, n) {window} AS o FROM t")[0] == ["o"]
+
+
 def test_statements_with_unusual_tokens_do_not_stop_the_node(node):
     publish(node, "unusual.tokens", [{"x": 1}])
     assert ask(node, "SELECT 1 FROM _meta.*unusual.tokens")[0] == 400

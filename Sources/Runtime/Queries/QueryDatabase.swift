@@ -237,7 +237,11 @@ final class QueryCursor {
             let bytes = UnsafeBufferPointer(start: text, count: Int(sqlite3_column_bytes(statement, column)))
             // SQL functions can create texts that are not valid UTF-8, so repair them.
             let repaired = String(decoding: bytes, as: UTF8.self)
-            return isJSON ? .json(Array(repaired.utf8)) : .text(repaired)
+            guard isJSON else { return .text(repaired) }
+            // JSON values are copied into responses and messages without escaping. But some of SQLite's functions can
+            // mark invalid text as JSON.
+            let json = Array(repaired.utf8)
+            return (try? JSONView(parsing: json, depthLimit: 512)) == nil ? .text(repaired) : .json(json)
         case SQLITE_BLOB:
             guard let bytes = sqlite3_column_blob(statement, column) else { return .blob([]) }
             let count = Int(sqlite3_column_bytes(statement, column))
