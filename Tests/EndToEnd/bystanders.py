@@ -1,5 +1,6 @@
 """Well-behaved clients that run while other clients misbehave."""
 
+import ctypes
 import itertools
 import re
 import threading
@@ -16,6 +17,15 @@ def memory(node):
     """The node's resident memory in bytes."""
     status = Path(f"/proc/{node.process.pid}/status").read_text()
     return int(re.search(r"VmRSS:\s+(\d+) kB", status)[1]) * 1_024
+
+
+def cpu_seconds(node, action):
+    """Calls `action`, and returns the CPU time that the node has used meanwhile. It excludes waits for a busy CPU."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(node.process.pid, ctypes.byref(clock)) == 0
+    before = time.clock_gettime(clock.value)
+    action()
+    return time.clock_gettime(clock.value) - before
 
 
 class Bystanders:

@@ -1,11 +1,50 @@
 """Requests that are small for the client, but would take much time or memory on the node."""
 
 import base64
+import contextlib
 import itertools
+import json
 
 import pytest
+from websockets.exceptions import ConnectionClosed
 
-from live import Refused
+from bystanders import cpu_seconds
+from cluster import LIMIT, Cluster
+from live import Refused, connect
+from tokens import token
+from wire import Wire, masked
+
+# Two cases that should need the same CPU time may differ by this factor.
+TOLERANCE = 8
+
+
+@pytest.fixture
+def one_loop(monkeypatch):
+    """A new node whose clients share one event loop."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as cluster:
+        yield cluster[0]
+
+
+@pytest.fixture
+def wire(one_loop):
+    with contextlib.closing(Wire(one_loop)) as wire:
+        yield wire
+
+
+def ask_all(wire, method, requests):
+    """Sends a request for each set of attributes, many at a time, and checks that all of them succeed."""
+    for first in range(0, len(requests), 200):
+        texts = [json.dumps({"id": 1, "method": method, "attributes": each}) for each in requests[first : first + 200]]
+        wire.socket.sendall(b"".join(masked(0x81, text.encode()) for text in texts))
+        await_responses(wire, len(texts))
+
+
+def await_responses(wire, count):
+    responses = []
+    while len(responses) < count:
+        responses += [text for text in wire.receive() if text.startswith('{"type":"response"')]
+    assert [text for text in responses if '"ok":true' not in text] == []
 
 
 def made_up_cursor(size):
@@ -51,3 +90,94 @@ def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, con
     client.publish(topic + "/a" * 7, "once")
     assert client.event()["data"] == "once"
     client.expect_nothing_more()
+
+
+def test_one_large_unsubscribe_costs_as_much_as_many_small_ones(one_loop, wire):
+    rooms = [f"rooms/{number}" for number in range(10_000)]
+    ask_all(wire, "create-topic", [{"topicName": room} for room in rooms])
+
+    def visit(count):
+        for first in range(0, len(rooms), count):
+            for method in ("subscribe", "unsubscribe"):
+                wire.say(method, id=1, topicName=rooms[first : first + count])
+                await_responses(wire, count)
+
+    small, large = (cpu_seconds(one_loop, lambda: visit(count)) for count in (100, len(rooms)))
+    assert large < TOLERANCE * small
+
+
+def test_typing_costs_the_same_however_many_other_rooms_have_members(one_loop, wire):
+    def start_and_stop_typing():
+        # Each connection stays below its rate limit for typing.
+        for _ in range(20):
+            with contextlib.closing(Wire(one_loop)) as typist:
+                ask_all(typist, "typing", [{"topicName": "lobby", "typing": each} for each in (True, False)] * 40)
+
+    rooms = [f"rooms/{number}" for number in range(10_000)]
+    ask_all(wire, "create-topic", [{"topicName": room} for room in ["lobby", *rooms]])
+    few = cpu_seconds(one_loop, start_and_stop_typing)
+    with contextlib.ExitStack() as members:
+        for first in range(0, len(rooms), 1_000):
+            member = members.enter_context(contextlib.closing(Wire(one_loop)))
+            requests = [{"topicName": room, "presence": True} for room in rooms[first : first + 1_000]]
+            ask_all(member, "subscribe", requests)
+        many = cpu_seconds(one_loop, start_and_stop_typing)
+    assert many < TOLERANCE * few
+
+
+def test_a_new_topic_costs_the_same_however_many_wildcards_do_not_match_it(one_loop, wire):
+    def create(prefix):
+        requests = [{"topicName": f"rooms/{prefix}{number}/text"} for number in range(1_000)]
+        return cpu_seconds(one_loop, lambda: ask_all(wire, "create-topic", requests))
+
+    few = create("early")
+    ask_all(wire, "subscribe", [{"topicName": f"rooms/{number}/+"} for number in range(10_000)])
+    many = create("late")
+    assert many < TOLERANCE * few
+
+
+def test_a_resume_costs_the_same_however_many_messages_follow_its_cursor(one_loop, wire):
+    def resume(topic, count):
+        ask_all(wire, "create-topic", [{"topicName": topic, "retention": {"messages": count}}])
+        for _ in range(count // 1_000):
+            publish = json.dumps({"method": "publish", "attributes": {"topicName": topic, "message": 1}})
+            wire.socket.sendall(masked(0x81, publish.encode()) * 999)
+            ask_all(wire, "publish", [{"topicName": topic, "message": 1, "ack": "stored"}])
+        requests = [{"topicName": topic, "since": "beginning", "limit": 1}] * 200
+        # The cheapest round has the least background work in it.
+        return min(cpu_seconds(one_loop, lambda: ask_all(wire, "history", requests)) for _ in range(5))
+
+    short, long = resume("short", 1_000), resume("long", 100_000)
+    assert long < TOLERANCE * short
+
+
+@pytest.mark.parametrize("user", [None, "eve"])
+@pytest.mark.parametrize("path, body, key", [("/api/v1/stream", "payload", "topics"), ("/ws", "data", "events")])
+def test_a_list_of_different_names_costs_as_much_as_a_list_of_equal_ones(guarded, path, body, key, user):
+    query = f"?token={token(user, ['user'])}" if user else ""
+
+    def subscribe(names):
+        with connect(f"{guarded.url}{path}{query}", compression=None) as socket, contextlib.suppress(ConnectionClosed):
+            socket.send(json.dumps({"type": "subscribe", body: {key: names}}))
+            while json.loads(socket.recv(LIMIT))["type"] not in ("error", "subscribed"):
+                pass
+
+    equal = cpu_seconds(guarded, lambda: subscribe(["n10000"] * 20_000))
+    different = cpu_seconds(guarded, lambda: subscribe([f"n{10_000 + number}" for number in range(20_000)]))
+    # A refusal is so cheap that the node's background work can exceed it.
+    assert different < TOLERANCE * max(equal, 0.05)
+
+
+def test_the_filters_of_subscriptions_are_limited_in_bytes(node, connect_client, topic):
+    client = connect_client(node, compression=None)
+    rooms = [f"{topic}/{number}" for number in range(100)]
+    for room in rooms:
+        client.create(room)
+    with pytest.raises(Refused, match="INVALID_MESSAGE.*filters"):
+        client.subscribe(topic + "/#", filters={"text": "x" * 800_000})
+    accepted = 0
+    with pytest.raises(Refused, match="INVALID_MESSAGE.*filters"):
+        for room in rooms:
+            client.subscribe(room, filters={"text": room + "x" * 60_000})
+            accepted += 1
+    assert accepted == (4 << 20) // 60_000

@@ -48,6 +48,13 @@ def test_dns_rebinding_is_refused_on_every_route(node):
                 assert b"hosts" in body, "the error names the setting"
 
 
+def test_a_page_cannot_delete_a_topic_by_dns_rebinding(node):
+    host = f"evil.example:{port(node)}"
+    assert node.call("POST", "/api/v1/topics", {"name": "precious"})[0] == 201
+    assert ask(node, host, "DELETE", "/api/v1/topics/precious", f"Origin: http://{host}")[0] == 403
+    assert node.call("GET", "/api/v1/topics/precious")[0] == 200
+
+
 @pytest.mark.parametrize("path", ENDPOINTS)
 def test_dns_rebinding_is_refused_for_websockets(node, path):
     host = f"evil.example:{port(node)}"

@@ -4,7 +4,7 @@ import http.client
 import json
 import signal
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import pytest
 
@@ -27,9 +27,11 @@ def login(node, source, password, user="ann"):
 def test_wrong_logins_do_not_block_a_correct_login_from_another_address(login_node):
     with ThreadPoolExecutor(40) as pool:
         wrong = [pool.submit(login, login_node, "127.0.0.2", "wrong") for _ in range(40)]
+        # The first 429 shows that the wrong logins have taken all the room that they can get.
+        assert any(each.result()[0] == 429 for each in as_completed(wrong))
         right = login(login_node, "127.0.0.3", PASSWORD)
+        assert right[0] == 200 and right[2]["data"]["token"], right
         answers = [each.result() for each in wrong]
-    assert right[0] == 200 and right[2]["data"]["token"], right
     assert {status for status, _, _ in answers} == {401, 429}
     for status, delay, answer in answers:
         if status == 429:

@@ -242,3 +242,12 @@ def test_a_numeric_id_is_returned_as_a_number(node, connect_client):
     client.send({"id": 42, "method": "list-topic", "attributes": {}})
     answer = client.other()
     assert answer["id"] == 42 and answer["ok"] is True
+
+
+def test_anonymous_publishers_that_use_the_same_message_ids_lose_nothing(node, connect_client, topic):
+    publishers = {name: connect_client(node) for name in ("first", "second")}
+    publishers["first"].create(topic)
+    messages = [[name, number] for number in "123" for name in publishers]
+    for name, number in messages:
+        publishers[name].publish(topic, [name, number], messageId=number)
+    assert [each["data"] for each in publishers["first"].history(topic)] == messages

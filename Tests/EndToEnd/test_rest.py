@@ -71,6 +71,14 @@ def test_a_repeated_message_id_stores_one_message(node, topic):
     assert len(node.get(f"{path_of(topic)}/messages?since=beginning")["data"]["messages"]) == 1
 
 
+@pytest.mark.parametrize("limit", ["messages", "bytes", "seconds"])
+def test_a_retention_that_would_keep_nothing_is_refused(node, topic, limit):
+    status, answer = node.call("POST", "/api/v1/topics", {"name": topic, "retention": {limit: 0}})
+    assert status == 400 and limit in answer["error"]["message"], answer
+    assert node.call("POST", "/api/v1/topics", {"name": topic})[0] == 201
+    assert node.call("PUT", path_of(topic), {"retention": {limit: 0}})[0] == 400
+
+
 def test_errors_have_a_status_and_a_code(node, topic):
     for method, path, body, expected in [
         ("POST", "/api/v1/topics", {"name": "a/#"}, (400, "INVALID_MESSAGE")),

@@ -4,7 +4,7 @@ letters."""
 import pytest
 
 from cluster import Cluster, eventually
-from live import live
+from live import Refused, live
 from tokens import auth_flags, token
 
 ROLES = """
@@ -14,6 +14,7 @@ roles:
     write: ["user/{sub}/#"]
     create: ["user/{sub}/#"]
   anywhere: {read: ["+/{sub}/#"]}
+  viewer: {read: ["#"]}
   top: {read: ["{sub}/#"]}
 """
 KELVIN = "\N{KELVIN SIGN}"
@@ -73,3 +74,35 @@ def test_dead_letters_have_the_retention_of_their_topic(node):
     create_dead_letter(node, "jobs/kept")
     letters = node.call("GET", "/api/v1/topics/$dead%2Fjobs%2Fkept", None, node.token)[1]["data"]
     assert letters["retention"] == retention
+
+
+def test_the_new_owner_of_a_name_cannot_read_the_dead_letters_of_the_deleted_topic(node):
+    ann, eve = token("ann", ["user"]), token("eve", ["user"])
+    with live(node, ann) as owner, live(node, eve) as stranger:
+        owner.create("vault")
+        owner.ask("set-topic-permission", topicName="vault", permission=127 << 7)
+        create_dead_letter(node, "vault")
+        assert [letter["data"]["data"] for letter in owner.history("$dead/vault")] == ["secret"]
+        assert status(node, "$dead/vault", eve) == 403
+        owner.ask("destroy-topic", topicName="vault")
+        stranger.create("vault")
+        code, answer = node.call("GET", "/api/v1/topics/$dead%2Fvault/messages?since=beginning", None, eve)
+        assert code in (403, 404), answer
+
+
+def test_a_user_who_may_only_read_cannot_take_jobs(node, topic):
+    with live(node, token("ann", ["user"])) as owner, live(node, token("eve", ["viewer"])) as viewer:
+        owner.create(topic)
+        with pytest.raises(Refused, match="PERMISSION_DENIED"):
+            viewer.subscribe(topic, group="workers", ack=True)
+        viewer.subscribe(topic)
+
+
+def test_the_groups_of_another_user_leave_room_for_those_of_the_owner(node, topic):
+    with live(node, token("ann", ["user"])) as owner, live(node, token("eve", ["user"])) as stranger:
+        owner.create(topic)
+        with pytest.raises(Refused, match="CONNECTION_LIMIT"):
+            for number in range(1_000):
+                stranger.subscribe(topic, group=f"junk{number}", ack=True)
+                stranger.ask("unsubscribe", topicName=topic)
+        owner.subscribe(topic, group="workers", ack=True)

@@ -6,9 +6,11 @@ import random
 import sqlite3
 import threading
 import urllib.error
+from contextlib import ExitStack
 
 import pytest
 
+from bystanders import cpu_seconds
 from cluster import LIMIT, Cluster, eventually
 from test_sql import PAYMENTS, ask, conversation, lenses, publish
 from tokens import auth_flags, token
@@ -73,6 +75,44 @@ def test_the_number_of_concurrent_queries_of_a_user_is_limited(guarded):
     assert count(guarded, "alice")[0] == 200
     connections.pop().close()
     eventually("another query is accepted", lambda: count(guarded, "root")[0] == 200)
+
+
+def test_the_live_queries_of_one_user_leave_room_for_other_users(guarded):
+    with ExitStack() as connections:
+        for _ in range(64):
+            connection, text = lenses(guarded, {"sql": "SELECT id FROM payments", "live": True}, max_queue=None)
+            connections.enter_context(connection).send(text)
+            connection.recv(LIMIT)
+        status, answer = count(guarded, "alice")
+        assert status == 200, answer
+
+
+def test_the_unread_joins_of_one_user_share_a_memory_limit(guarded):
+    publish(guarded, "wide", [{"id": 1, "text": "x" * 500_000}] * 80)
+    request = {"sql": "SELECT b.text FROM payments a JOIN wide b ON b.id = a.id"}
+    with ExitStack() as connections:
+
+        def start_join():
+            """Reads only the first row or the error."""
+            connection, text = lenses(guarded, request, compression=None, max_queue=1, close_timeout=0)
+            connections.enter_context(connection).send(text)
+            while (frame := json.loads(connection.recv(LIMIT)))["type"] not in ("RECORD", "ERROR"):
+                pass
+            return frame["data"] if frame["type"] == "ERROR" else "running"
+
+        # Each join keeps 40 MB, and a user may have 128 MiB.
+        outcomes = [start_join() for _ in range(4)]
+        assert outcomes[0] == "running" and "more memory than allowed" in outcomes[-1], outcomes
+
+
+def test_a_statement_with_many_tables_costs_as_much_as_one_with_a_single_table(guarded):
+    def cost(tables):
+        sql = f"SELECT {', '.join(f'{table}.a' for table in tables)} FROM {', '.join(dict.fromkeys(tables))}"
+        return cpu_seconds(guarded, lambda: ask(guarded, sql))
+
+    single, many = cost(["t1000"] * 4_000), cost([f"t{number}" for number in range(1_000, 5_000)])
+    # A refusal is so cheap that the node's background work can exceed it.
+    assert many < 8 * max(single, 0.05)
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,9 @@ continue to work."""
 import os
 import socket
 import threading
+from contextlib import ExitStack, suppress
 
-from cluster import Cluster, eventually
+from cluster import LIMIT, Cluster, eventually
 from live import live
 
 # The first bytes that a nanomsg sender sends. Nodes used to keep a connection open forever if it sent nothing else.
@@ -82,6 +83,20 @@ def test_connections_without_the_cluster_key_do_not_disturb_the_cluster():
                     another.replicate("news", "from a client that came meanwhile")
             cluster.await_equal_vectors()
         assert cluster[0].metric("roost_bus_frames_refused_total", reason="unproven") > 1_000
+
+
+def test_connections_without_the_cluster_key_leave_file_descriptors_for_clients():
+    with limited(Cluster(2)) as cluster, ExitStack() as strangers:
+        node = cluster[0]
+        for _ in range(FILES // 2):
+            stranger = strangers.enter_context(socket.create_connection(tuple(node.bus.split(":")), LIMIT))
+            with suppress(ConnectionError):
+                stranger.sendall(GREETING)
+                stranger.recv(len(GREETING))  # returns when the node has accepted or closed the connection
+            assert len(os.listdir(f"/proc/{node.process.pid}/fd")) < FILES // 2
+        with live(node) as client:
+            client.create("news")
+            publish_replicated(client, 1)
 
 
 def test_forged_gossip_packets_do_not_disturb_the_cluster():
