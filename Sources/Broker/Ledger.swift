@@ -17,8 +17,8 @@ package protocol Ledger: AnyObject {
     /// The oldest version of the wire format that a live member uses.
     var lowestWireVersion: UInt8 { get }
 
-    /// The newest generation of a topic that has been deleted; 0 if the topic was never deleted. A topic gets a new
-    /// generation each time it is created.
+    /// A topic gets a new generation number each time it is created. Returns the number that the topic had when it was
+    /// last deleted; 0 if it was never deleted.
     func deletedGeneration(of name: TopicName) -> UInt32
 
     /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
@@ -41,7 +41,8 @@ package protocol Ledger: AnyObject {
     /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
 
-    /// The position of the last registry record that this node has from `origin`; 0 if it has none.
+    /// How far this node has received `origin`'s changes to the registry (topics, members and schedules): the position
+    /// of the last record received, or 0 if there is none.
     func registryPosition(of origin: Origin) -> UInt64
 
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
@@ -55,8 +56,8 @@ package protocol Ledger: AnyObject {
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
-    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again.
-    ///   Until the mailbox is empty, new records do not wake the loop.
+    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again
+    ///   without waiting for a wake-up: a new record wakes the loop only if the mailbox was empty.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
     /// In one atomic step, reads the latest offsets of the topics (`heads`) and removes the undelivered records from

@@ -54,7 +54,8 @@ extension Dialect {
     /// Whether a client that sent no token in the upgrade request may authenticate with a message.
     package var authenticatesByMessage: Bool { authenticationGate != nil }
 
-    /// Returns the steps for a text message from a client that has not authenticated yet.
+    /// Translates a text message from a client that has not authenticated yet into steps for the connection.
+    /// If the gate does not allow the message, the only step is its refusal.
     package func stepsBeforeAuthentication(for text: [UInt8]) -> [DialectStep] {
         if let refusal = authenticationGate?.refusal(of: text) { return [.request(refusal)] }
         return steps(for: text)

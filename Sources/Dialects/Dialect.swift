@@ -42,14 +42,14 @@ package protocol Dialect: AnyObject {
     var messageLimit: Int? { get }
 
     /// How many of a client's messages are processed together, before the connection checks whether it must yield to
-    /// other connections. Default: 512. A single socket read can contain more than 10,000 messages.
+    /// other connections. Default: 512. The limit is needed because one socket read can contain over 10,000 messages.
     var messagesAtOnce: Int { get }
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
     /// If true, notices about lost messages and ended subscriptions reach the handler at once, ahead of any events that
-    /// are queued for a slow client. This matters because the client may subscribe again in the meantime. The handler
-    /// would then wrongly apply a delayed notice to the new subscription.
+    /// are queued for a slow client. If a notice waited in that queue, the client could subscribe again in the
+    /// meantime, and the handler would wrongly apply the notice to the new subscription.
     var tracksSubscriptions: Bool { get }
 
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
@@ -74,9 +74,9 @@ package protocol Dialect: AnyObject {
     ///   session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
-    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``. The caller must
-    /// then send the event, and must not also pass the notice to ``steps(for:on:)``. If the result is nil, the
-    /// handler's state is unchanged.
+    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``. The handler may
+    /// then count the message as delivered, so the caller must send the event, and must not also pass the notice to
+    /// ``steps(for:on:)``. A call that returns nil changes nothing.
     ///
     /// The default implementation handles only ``Notice/event(_:)``. It encodes the body with ``encoding``, so the
     /// client gets the same bytes as from the broker's fan-out.

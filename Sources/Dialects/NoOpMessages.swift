@@ -18,13 +18,14 @@ package struct NoOpMessages {
     /// Whether the connection must yield to other connections.
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
-    /// Counts a message that was translated to these requests.
+    /// Counts a client's message if it gave the broker no work. `requests` is what the message was translated to. Each
+    /// ping or refusal among them counts once, and so does an empty list.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
         for request in requests { note(request) }
     }
 
-    /// Counts a message that resulted in these steps.
+    /// Counts a client's message if it gave the broker no work. `steps` is what the message was translated to.
     package mutating func note(_ steps: [DialectStep]) {
         var hasRequest = false
         for step in steps {
@@ -39,8 +40,9 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts a binary message that resulted in these steps. A non-empty message without steps is not counted, because
-    /// it may be only part of a packet. MQTT.js, for example, sends one packet in several messages.
+    /// Counts a client's binary message if it gave the broker no work. A non-empty message that produced no `steps` is
+    /// not counted, because it may be only part of a packet. MQTT.js, for example, sends one packet in several
+    /// messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }
     }

@@ -6,8 +6,8 @@ package struct JSONMembers: Sendable {
     /// The results of ``canonicalForm(of:)`` so far.
     private var canonicalForms: [ArraySlice<UInt8>: [UInt8]?] = [:]
 
-    /// The maximum nesting depth of the values that can be compared. Normalizing a value reads its text once for each
-    /// level.
+    /// The maximum nesting depth of the values that can be compared. The depth is limited, because normalizing a value
+    /// reads its text once for each level of nesting.
     package static let depthLimit = 8
 
     /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.

@@ -33,8 +33,8 @@ public final class RoostClient: Sendable {
     /// The default timeout of a publish. Nodes detect duplicate message ids for 5 minutes. The timeout is shorter, so
     /// that all retries fall within that time.
     public static let publishTimeout = Duration.seconds(240)
-    /// How much longer than a request's timeout the client waits. This gives the node's timeout error time to arrive
-    /// before the client gives up.
+    /// The extra time that the client waits after a request's timeout has passed. This gives the node's timeout error
+    /// time to arrive before the client gives up.
     private static let requestGrace = Duration.seconds(5)
     /// The maximum number of notices buffered for a reader. When the buffer is full, the oldest notice is dropped.
     private static let noticeLimit = 1_000
@@ -287,7 +287,8 @@ public final class RoostClient: Sendable {
 
     // MARK: Topics
 
-    /// Returns stored messages: the newest ones, those after `since`, or those that precede the message `before`.
+    /// Returns stored messages: the newest ones, those after `since`, or those older than the message whose id is
+    /// `before`.
     ///
     /// - Parameters:
     ///   - until: the latest message timestamp to include.

@@ -57,8 +57,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// This is the only role in which the placeholder `{sub}` also works for a user whose name comes from another
-    /// application (``Principal/isForeign``).
+    /// In this role, the placeholder `{sub}` stands for the user's name even if that name comes from another
+    /// application (``Principal/isForeign``). In all other roles, a filter with `{sub}` gives such a user no access.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -135,7 +135,7 @@ package struct AccessPolicy: Equatable, Sendable {
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
-        // The audit log is only useful if operators cannot write to it.
+        // Not even an admin may write to the audit log. Otherwise, its entries could be forged.
         if action == .write, name == .audit { return .permissionDenied(action: action.rawValue, topic: name.text) }
         if isAdmin(principal) { return nil }
         let changesSystem =
@@ -218,7 +218,7 @@ package struct AccessPolicy: Equatable, Sendable {
     ///
     /// A request needs the same permission as publishing. For a system topic, however, the principal needs no role, as
     /// long as the permission mask and the token's `topics` claim allow the request. This is safe, because only an
-    /// admin can create a system topic.
+    /// admin can create a system topic and so choose its permission mask.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -251,8 +251,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// Whether an action is allowed on a topic. The closure `isNamed` tells whether the user's roles, or the token's
     /// `topics` claim, explicitly allow a given action on a given topic.
     ///
-    /// This method applies two more rules. Users who can read or consume a topic can do the same with its dead-letter
-    /// topic. To consume a topic, a user needs `read`, and either `consume` or `write`.
+    /// The result is that of `isNamed`, with two exceptions. Consuming needs `read`, and either `consume` or `write`.
+    /// And a user who may read or consume a topic may do the same with its dead-letter topic.
     private static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {

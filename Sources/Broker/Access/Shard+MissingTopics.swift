@@ -17,9 +17,9 @@ extension Shard {
         standIn(for: name, principal) ?? access.expectedDefinition(of: name, for: principal)
     }
 
-    /// Returns a substitute definition for checking permissions on a topic that does not exist. Only dead-letter topics
-    /// and topics that are reserved for an application (``TopicReservation``) can have a substitute. For all other
-    /// topics, the result is nil.
+    /// Returns a substitute definition for checking permissions on a topic that does not exist. A dead-letter topic
+    /// uses the definition of its source topic. A topic that is reserved for an application (``TopicReservation``) uses
+    /// the definition that the application would give it. The result is nil if there is no such definition.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
         guard let source = name.deadLetterSource else { return access.expectedChannel(name, for: principal) }
         return topics[source]?.definition ?? access.expectedChannel(source, for: principal)

@@ -27,7 +27,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// The permission mask of a new topic. The application gets its access through the mask's group rights.
+    /// The default permission mask of a reserved topic that a user creates before the application does. The application
+    /// is in the topic's group, so it gets its access through the mask's group rights.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

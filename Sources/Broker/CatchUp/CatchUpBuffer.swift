@@ -7,7 +7,7 @@ import Model
 /// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
-    /// The local sequence number at which the buffer starts. The buffer holds every later message of the topic.
+    /// The buffer holds every message of the topic whose local sequence number is greater than this one.
     private var floor: UInt64 = 0
     private var messages = Deque<Sequenced>()
     private var bytes = 0

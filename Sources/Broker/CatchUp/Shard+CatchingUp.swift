@@ -26,7 +26,8 @@ extension Shard {
         }
     }
 
-    /// Called when the connection's outbound queue is below its low watermark. The session can receive more pages.
+    /// Called when the connection's outbound queue is below its low watermark. Resumes the work that congestion had
+    /// paused, such as catching up from the log.
     package func drained(_ connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

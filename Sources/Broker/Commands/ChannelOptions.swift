@@ -72,6 +72,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// The limit ``ShardSettings/listedMembers`` does not apply to these events or to the list of members.
+    /// Unlike other subscribers, it gets these events and the list of members even if the topic has more than
+    /// ``ShardSettings/listedMembers`` members.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

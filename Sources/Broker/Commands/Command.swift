@@ -24,8 +24,7 @@ package enum Command: Sendable {
     /// Reads a page of the retained messages that the session may read. To continue, pass the previous page's
     /// ``RetainedPage/next`` as `after`.
     indirect case retained(TopicFilter, after: TopicName?)
-    /// Cancels the session's queries that were started with this request id. The last result chunk of each cancelled
-    /// query reports the cancellation. This command itself is answered by ``Reply/queriesCancelled(_:)``.
+    /// Runs a query. The result arrives in one or more chunks, each as ``Reply/rows(_:)``.
     indirect case query(Query)
     /// Cancels the session's queries that were started with this request id. Each query ends with a chunk that reports
     /// the cancellation. Answered by ``Reply/queriesCancelled(_:)``.
@@ -146,8 +145,8 @@ package enum Command: Sendable {
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
-    /// A condition that a message must meet to be delivered. Clients list conditions in the field `filters` of a
-    /// subscription.
+    /// A condition that a message must meet to be delivered. Clients send conditions in the JSON field `filters`, which
+    /// is unrelated to the topic filters in ``Subscribe/filters``.
     package enum Condition: Sendable, Equatable {
         /// The event has this name.
         case event(String)

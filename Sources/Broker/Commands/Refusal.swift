@@ -53,8 +53,8 @@ package enum Refusal: Error, Equatable, Sendable {
     /// limit. The first value is that topic, or nil for the cluster. `all` is the number of groups that exist there,
     /// and `own` is how many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
-    /// The user is in too many consumer groups. If `isPerTopic` is true, too many of the user's groups can match the
-    /// same topic. Otherwise, the total is too high.
+    /// The user is in too many consumer groups. If `isPerTopic` is true, the limit is on groups with overlapping topic
+    /// filters, such as `a/b` and `a/#`. Otherwise, it is on all of the user's groups.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)

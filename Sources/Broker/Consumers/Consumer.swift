@@ -3,8 +3,8 @@ import Model
 
 /// A consumer that is open on this event loop.
 ///
-/// This is a class, so that one call can change both a consumer and other parts of the shard. Only ``Consumers`` keeps
-/// a lasting reference to it.
+/// This is a class, so that a method can change the consumer and the rest of the shard at the same time. With a struct
+/// stored in the shard, that would be an overlapping access. Only ``Consumers`` keeps a lasting reference to it.
 final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
@@ -19,8 +19,9 @@ final class Consumer {
     /// Identifies the consumer. The key changes only if the directory redirects the client to another consumer, which
     /// can happen only in the stage `claiming`.
     var key: ConsumerKey
-    /// The connection that holds the consumer, and the `open` request that this connection sent. The value is nil if
-    /// the consumer is a group's dispatcher, because a dispatcher has no connection.
+    /// The connection that holds the consumer, and the `open` request that this connection sent. The value is nil for a
+    /// group's *dispatcher*: a consumer without a connection, which reads messages and assigns them to the members of a
+    /// ``ConsumerGroup``.
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
@@ -113,7 +114,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// A group retries some of the topics that it postponed because no member had room. These topics need a timer: the
-    /// group tracks only some of the members that may consume them, so it can miss that another member has room.
+    /// A group retries some of the topics that it postponed because no member had room. Normally, a topic resumes as
+    /// soon as a member has room again. But if many members with different rights may consume the topic, the group
+    /// watches only some of them. The timer covers the others.
     case poll
 }

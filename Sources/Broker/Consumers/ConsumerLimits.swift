@@ -9,11 +9,12 @@ enum ConsumerLimits {
     static let willBytes = 128 << 10
     /// The maximum total size of the filters and options of a stored consumer.
     static let subscriptionBytes = 128 << 10
-    /// The maximum number of topics that a stored consumer can subscribe to. Empty topics do not count towards this
-    /// limit.
+    /// The maximum number of topics that the subscriptions of a stored consumer can match. Empty topics do not count
+    /// towards this limit.
     static let topics = 20_000
-    /// A filter with more levels than this is called *deep*. The *shape* of a filter is the arrangement of its
-    /// wildcards. Shorter filters have fewer than 200 possible shapes, so only the shapes of deep filters need a limit.
+    /// A filter with more levels than this is called *deep*. The *shape* of a filter says which levels are wildcards:
+    /// `a/+/c` and `x/+/z` have the same shape. Each different shape makes matching slower. Only the shapes of deep
+    /// filters need a limit, because all other filters together have fewer than 200 possible shapes.
     static let shallowLevels = 6
     /// How many different shapes the deep filters of one user's consumers can have on one event loop. See
     /// ``shallowLevels`` for *deep* and *shape*.
@@ -21,7 +22,7 @@ enum ConsumerLimits {
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which one user can have connected members. Admins are exempt.
     static let groupsPerUser = 200
-    /// The maximum number of one user's groups that can match the same topic.
+    /// The maximum number of one user's groups that can match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
     /// The maximum size of a group member's announcement, which contains the member's roles and its token's `topics`
@@ -33,9 +34,9 @@ enum ConsumerLimits {
     /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// If a client has fewer rights than a consumer's previous client, the node checks the consumer's subscriptions
-    /// against the new client's rights. This is the maximum number of subscriptions to check. If the consumer has more,
-    /// the new client cannot resume it.
+    /// A client may want to resume a consumer with fewer rights than the previous client had. The node must then check
+    /// each of the consumer's subscriptions against the new rights. If the consumer has more subscriptions than this
+    /// limit, the client cannot resume it.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000

@@ -17,8 +17,9 @@ struct ConsumerReader {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
         /// The generation that the topic had when the reader registered with the topic's catch-up buffer; nil if the
-        /// reader is not registered. A simple flag is not enough, because the backlog of a removed subscription can
-        /// outlive its topic.
+        /// reader is not registered. The topic may be deleted and created again while this backlog still exists, which
+        /// can happen after an unsubscribe. The generation then shows that the reader is not registered with the new
+        /// topic.
         var bufferedGeneration: UInt32?
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }

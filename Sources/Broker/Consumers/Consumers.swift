@@ -5,8 +5,8 @@ package struct Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
-    /// The number of consumers that use each filter. Unlike `ofFilters`, this dictionary can be iterated without
-    /// sorting.
+    /// The number of consumers that use each filter. `ofFilters` has the same information, but iterating over it would
+    /// require sorting.
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     private(set) var filterCount = 0

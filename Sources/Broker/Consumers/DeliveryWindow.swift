@@ -17,7 +17,8 @@ struct DeliveryWindow {
     private var last = PendingDelivery.ID()
     /// The total size of the messages of all deliveries, including messages that were freed to save memory.
     private var bytes = 0
-    /// The deliveries whose messages are in memory, and their total size. Used only by a group's dispatcher.
+    /// The numbers of the deliveries whose messages are in memory; ``loadedBytes`` is their total size. Used only by a
+    /// group's dispatcher.
     private var loaded: Set<UInt16> = []
     private(set) var loadedBytes = 0
     /// The number and size of the deliveries that each user has in flight; nil unless this is the window of a group's
@@ -53,7 +54,8 @@ struct DeliveryWindow {
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
         // Busy members must not stop a group from reading new messages for its other members. So deliveries in flight
-        // do not count here, and the limit is high enough to leave room beyond the set-aside deliveries.
+        // do not count here. Set-aside deliveries do count, and there can be up to `readAhead` of them. Twice that
+        // number therefore leaves room for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }

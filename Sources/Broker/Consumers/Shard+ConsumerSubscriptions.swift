@@ -69,8 +69,8 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions. When a connection opens a consumer, the directory writes a record that says
-    /// so. This method is called once that record has been replicated.
+    /// Restores a consumer's subscriptions. Called while the consumer is being opened, once the record that names its
+    /// new connection has been replicated.
     func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {

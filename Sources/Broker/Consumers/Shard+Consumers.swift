@@ -229,7 +229,7 @@ extension Shard {
         if consumer.isOpen { reportRights(of: consumer, &turn) }
     }
 
-    /// Tells the directory when the session that holds the consumer has different rights than at the last report.
+    /// Reports the rights of the consumer's session to the directory, if they have changed since the last report.
     func reportRights(of consumer: Consumer, _ turn: inout Turn) {
         guard let principal = session(of: consumer).map({ sessions[$0].principal }),
             consumer.reportedPrincipal?.hasRights(of: principal) == false

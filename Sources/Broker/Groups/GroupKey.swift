@@ -32,9 +32,9 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// The score of the candidate `node` in rendezvous hashing. `origin` identifies a node that has stopped or
-    /// restarted, and whose remaining messages must still be dispatched to this group. The live node with the highest
-    /// score dispatches them.
+    /// The score of `node` in rendezvous hashing. When a node has stopped or restarted, a live node must dispatch its
+    /// remaining messages to this group. The live node with the highest score does so. `origin` identifies the node
+    /// that wrote those messages.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1

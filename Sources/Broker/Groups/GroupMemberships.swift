@@ -136,8 +136,8 @@ package struct GroupMemberships {
     /// Returns a cursor update to send to a group member before its next message. The update moves the member's cursor
     /// past earlier messages that went to other members.
     ///
-    /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes all of them
-    ///   except those that come after the next message, which is at `offset` in `partition`.
+    /// - Parameter unseen: the offsets that have not been reported to the member yet. The next message is at `offset`
+    ///   in `partition`. After the call, `unseen` contains only the later offsets of that partition.
     package mutating func reportPassedOffsets(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName

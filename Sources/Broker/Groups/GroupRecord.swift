@@ -107,8 +107,9 @@ package struct GroupRecord: Equatable {
     mutating func merge(_ other: GroupRecord) {
         var other = other
         // `done` covers only the messages after a record's own `start`. Suppose that one record starts after offset 10
-        // and the other after offset 20. The second record then says nothing about offsets 11 to 20, and the merge must
-        // not mark them as settled because of it. So first convert each record's `done` to explicit ranges.
+        // and the other after offset 20. If the second record's `done` is 25, only offsets 21 to 25 are settled. But in
+        // the merged record, which starts after 10, the same `done` would also cover 11 to 20. So first convert each
+        // record's `done` to explicit ranges.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)

@@ -10,7 +10,7 @@ package struct GroupRecords {
     package enum Change {
         /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
         case none
-        /// The known group with this name had expired, and was removed. The record would have started a new group, but
+        /// The record named a group that had expired, so that group was removed. No new group took its place, because
         /// there are too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.

@@ -21,9 +21,9 @@ package struct GroupShares {
     package private(set) var assignedAmong: Set<Origin>?
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The nodes that have appeared or reappeared since partitions were last assigned. While such a node is alive, it
-    /// dispatches its own messages, and this node skips them. If that node disappears again and this node takes over
-    /// its partitions, this node must go back and read the skipped messages.
+    /// The peers that have appeared or reappeared since partitions were last assigned. While such a peer is alive, it
+    /// dispatches its own messages, so this node skips them. If the peer disappears again and this node takes over its
+    /// partitions, this node must go back and read the skipped messages.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
@@ -46,8 +46,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // The last assignment is not enough: the node that wrote the partition may have come back since then. If that
-        // node is in `living`, it dispatches its own messages.
+        // The last assignment may be out of date. If the node that wrote the partition has come back since then (it is
+        // in `living`), it dispatches its own messages.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -71,7 +71,7 @@ package struct GroupShares {
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
     /// - Parameter ignoringIfUnchanged: if true, an assignment is scheduled only if the set has changed. Pass true if
-    ///   the call may have another cause than a node that started or stopped, such as a change in reachability.
+    ///   it is possible that no node has started or stopped, for example after a change in reachability.
     /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
     package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
         -> MonotonicTime?

@@ -459,8 +459,8 @@ package struct QueueGroups {
 
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
-    /// - Parameter ignoringIfUnchanged: if true, partitions are reassigned only if the set has changed. Pass true if
-    ///   the call may have another cause than a node that started or stopped, such as a change in reachability.
+    /// - Parameter ignoringIfUnchanged: if true, partitions are reassigned only if the set has changed. Pass true if it
+    ///   is possible that no node has started or stopped, for example after a change in reachability.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
             wake(at: time, &turn)
@@ -483,8 +483,8 @@ package struct QueueGroups {
     /// partitions from nodes that have stopped or restarted, and gives up partitions that now belong to another node.
     /// Also resends lost acknowledgements.
     ///
-    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. Group members on this
-    ///   loop can still acknowledge the messages that these nodes have dispatched.
+    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. The caller makes the
+    ///   group members on this loop forget unacknowledged messages that any other node dispatched.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {

@@ -9,10 +9,11 @@ extension Shard {
         directory?.load(topics, &turn)
     }
 
-    /// Prepares a clean stop: groups with acknowledgements get no more messages, and their progress is written now.
+    /// Prepares a clean stop. Groups whose members acknowledge messages stop handing out messages, and their progress
+    /// is written now.
     ///
-    /// - Returns: true if no message is in flight. Otherwise, call this again later to save the remaining
-    ///   acknowledgements.
+    /// - Returns: true if no message is in flight. Otherwise, more acknowledgements can still arrive; call this again
+    ///   later to save them.
     package func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -99,9 +100,9 @@ extension Shard {
         return memberships.refusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// Makes sure that a group's record is durable before a member joins. Only groups with acknowledgements have a
-    /// record. If the group is new, the record with its start position must reach a majority of the nodes. From then
-    /// on, the group loses no messages.
+    /// Makes sure that a group is stored durably, as a ``GroupRecord``, before a member joins. Only groups whose
+    /// members acknowledge messages are stored. A new group's record contains its start position and must reach a
+    /// majority of the nodes. From then on, the group loses no messages.
     func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

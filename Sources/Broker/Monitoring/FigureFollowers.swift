@@ -30,9 +30,9 @@ package struct FigureFollowers {
         if isDue { turn.emit(.report(turn.newRead(for: .followedFigures))) }
     }
 
-    /// Schedules the next request, one second after a report.
+    /// Call this when the requested metrics have arrived. Schedules the next request for one second later.
     ///
-    /// - Returns: the connections that receive the report.
+    /// - Returns: the connections to send the metrics to.
     package mutating func reported(_ turn: inout Turn) -> [ConnectionID] {
         isDue = !followers.isEmpty
         if isDue { turn.schedule(.figures, at: turn.now.monotonic + Self.interval) }

@@ -42,8 +42,10 @@ struct KnownUsers {
         lists[loop] = list
     }
 
-    /// Returns the peers among `runs` that have not been sent this version of the loop's user list, sorted by node. The
-    /// caller must send them the list, because this method records it as sent.
+    /// Returns the peers that still need `version` of this loop's user list, in the order of their node ids. The caller
+    /// must send them the list, because this method records it as sent.
+    ///
+    /// - Parameter runs: the node id and current epoch of each peer.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }

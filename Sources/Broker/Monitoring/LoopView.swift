@@ -145,8 +145,8 @@ struct LoopView {
             + (selectors.count > 3 ? ", or \(selectors.count - 3) further filters" : "")
     }
 
-    /// Lists some of a session's subscriptions. Filters that resemble the topic's name come first, because the user may
-    /// have meant to subscribe to the topic.
+    /// Lists some of a session's subscriptions. Filters that resemble `name` come first, because they may be mistyped
+    /// attempts to subscribe to that topic.
     private func subscriptions(of sessionIndex: SessionIndex, near name: TopicName) -> String {
         let filters = sessions[sessionIndex].subscriptions.keys(upTo: 1_000).sorted()
         let near = filters.filter { $0.isNear(name) }

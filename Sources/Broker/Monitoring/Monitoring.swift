@@ -20,8 +20,8 @@ package struct Monitoring {
     /// Whether any trace needs events from this loop.
     var isTracing: Bool { !watches.isEmpty }
 
-    /// Stops sending metrics and traces to a connection that is closing. Also cancels the receipt checks, in which
-    /// traces wait for this client to confirm that it has read a message.
+    /// Stops sending metrics and traces to a connection that is closing. If traces are waiting for this client to
+    /// confirm that it has read a message, that wait ends too.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         figures.remove(connection)
         traces.closed(connection, &turn)

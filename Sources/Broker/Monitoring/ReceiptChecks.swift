@@ -63,7 +63,8 @@ struct ReceiptChecks {
         clients[connection]?.ping = (number, count)
     }
 
-    /// The earliest time at which the queued output of any connection must be measured.
+    /// The earliest deadline for a client to answer its ping. If the client misses it, the node measures the client's
+    /// queued output.
     var nextDue: MonotonicTime { clients.values.map(\.due).min() ?? .distantFuture }
 
     /// Returns the connections whose clients have not answered in time.
@@ -84,8 +85,8 @@ struct ReceiptChecks {
         return passed
     }
 
-    /// Returns the overdue checks of a client that no earlier call has returned. These checks stay pending, so a late
-    /// pong can still confirm them.
+    /// Marks a client's overdue checks as late, and returns those that were not marked before. They stay pending, so a
+    /// late pong can still confirm them.
     mutating func markLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {

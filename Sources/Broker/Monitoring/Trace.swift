@@ -57,7 +57,8 @@ struct Trace {
         fileprivate var isDone = false
     }
 
-    /// Records that a message has reached a node. Returns whether this is the first node that it has reached.
+    /// Records that a message has reached `node`. Returns true if the trace has not seen the message on any node
+    /// before.
     mutating func note(_ message: Stamp, _ topic: TopicName, at node: NodeID, _ now: MonotonicTime) -> Bool {
         if let index = messages.lastIndex(where: { $0.message == message }) {
             messages[index].reached.insert(node)
@@ -69,7 +70,8 @@ struct Trace {
         return true
     }
 
-    /// Marks the message as having reached `node`, so that the trace does not later report it as missing there.
+    /// Stops waiting for the message to reach `node`, by counting it as arrived. The caller reports the message as
+    /// missing there right away, and this prevents a second report.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)

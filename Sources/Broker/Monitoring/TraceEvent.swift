@@ -188,9 +188,9 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the reporting node, or 0 in most reports. A loop sets it only in its last report
-    /// about the current state of its subscribers (see ``TraceOrder/explains``). A nonzero value tells the receiver
-    /// that this loop is done, and how many loops to wait for in total.
+    /// The number of event loops on the reporting node, so that the receiver knows how many to wait for. It also marks
+    /// the end of this loop's answer to ``TraceOrder/explains``: only the last report of that answer sets it, and all
+    /// other reports have 0.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

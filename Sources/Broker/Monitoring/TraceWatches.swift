@@ -17,8 +17,8 @@ struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     private var users = KnownUsers()
-    /// For each trace that wants the current state of the subscribers: how many clients are still being checked to see
-    /// whether they read from their connections.
+    /// For each trace that has asked for the current state of the subscribers: the number of clients that have yet to
+    /// confirm that they are reading (see ``ReceiptChecks``).
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.

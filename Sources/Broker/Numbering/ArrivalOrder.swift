@@ -2,8 +2,8 @@ import DequeModule
 import Model
 
 /// The order in which a topic's latest messages reached one node. Each node numbers the messages as they reach it, and
-/// a ``Bookmark`` holds such a number. If the node fails, other nodes use its order to convert its bookmarks to
-/// cursors. Unlike a number, a cursor is valid on every node.
+/// a client's ``Bookmark`` holds such a number. If that node fails, the client resumes on another node, which uses this
+/// order to convert the number to a cursor. Unlike a number, a cursor is valid on every node.
 ///
 /// The order is a list of *steps*. A step is a run of consecutive messages from one partition. If only one node
 /// publishes to a topic, there is one partition, so one step is enough.
@@ -21,9 +21,9 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether the position of this step in the order is uncertain. This can happen if one of the node's reports
-        /// was lost. The next report shows which messages the lost one covered. But if those messages belong to several
-        /// partitions, it does not show in which order they arrived.
+        /// Whether the position of this step in the order is uncertain. A node reports its order to its peers piece by
+        /// piece. If a report is lost, the next one shows which messages were skipped. But if they belong to several
+        /// partitions, their order of arrival stays unknown.
         let isUnordered: Bool
     }
 

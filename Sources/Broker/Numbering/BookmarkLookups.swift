@@ -3,8 +3,8 @@ import Model
 /// The reads that are waiting for a bookmark to be converted to a cursor. The bookmark was issued by another node, or
 /// by this node before a restart.
 ///
-/// This node first tries to convert the bookmark itself. If it has no exact result, it asks all other nodes, and uses
-/// the answer that is furthest along in the topic.
+/// This node first tries to convert the bookmark itself. If it has no exact result, it asks all other nodes. An answer
+/// can lie before the true position but never after it, so the one furthest along in the topic is used.
 struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 

@@ -1,7 +1,7 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives a topic's messages. This applies only to numbered topics, in
-/// which clients use ``Bookmark``s.
+/// Tells the other nodes in which order this loop receives a topic's messages. They need the order to convert this
+/// node's ``Bookmark``s, so it is reported only for topics whose messages are numbered.
 struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.

@@ -1,15 +1,17 @@
 import Model
 
 /// Counts each topic's subscriptions across the cluster. Only subscriptions with the option `counted` are included.
-/// This type also sends updates to this event loop's connections if they observe a topic's count or a topic's users.
-/// See ``OccupancyOptions``.
+/// Connections on this event loop can observe a topic's count or its users, and this type sends them the updates. See
+/// ``OccupancyOptions``.
 ///
-/// To share its count for a topic, a loop announces a single presence entry, however many subscribers it has.
+/// Loops share their counts through presence: a loop announces one entry per topic, which holds its number of
+/// subscribers.
 package struct Occupancy {
     /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
     /// per topic. A subscription that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
-    /// The maximum number of topics whose subscriber counts one connection can watch. Further topics are ignored.
+    /// The maximum number of topics that one connection can watch, to learn when a topic gets its first subscriber or
+    /// loses its last one. Further topics are ignored.
     package static let watchLimit = 100
     /// Counts up to this value are reported as soon as the rate limit allows. Larger ones wait for ``countDelay``.
     package static let immediateCountLimit = 100
@@ -63,8 +65,9 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // With `observesUsers`, the subscriber may also be joining the topic as a member. A join is announced at once,
-        // so announce the count at once too. Clients must see the topic as occupied before they see the first join.
+        // A subscriber with `observesUsers` may also be joining the topic as a member, and joins are announced at once.
+        // Clients must learn that the topic has a subscriber before they see the first join. So in that case, the count
+        // is announced at once too.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }

@@ -2,10 +2,9 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. Suppose that a
-/// topic gets its first subscribers and then loses all of them before its turn comes. Such a topic leaves the queue
-/// without an announcement. This bounds the queue: every queued topic either has subscribers now, or has a previously
-/// announced count that needs updating.
+/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. If a topic's count
+/// goes from 0 to 1 and back to 0 while it waits, the topic leaves the queue without an announcement. This bounds the
+/// queue: every queued topic either has subscribers now, or has a previously announced count that needs updating.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]

@@ -29,9 +29,9 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
-    /// The members that have left, but whose departure is not announced yet. Other loops still list these members.
-    /// Whenever a member joins, one waiting departure is announced at once to make up for the new entry. So other loops
-    /// never list more of this loop's members than it had at its peak.
+    /// The members that have left, but whose departure the rate limit has delayed. Other loops still list these
+    /// members. To keep those lists from growing, each join also announces one waiting departure at once. For example,
+    /// if this loop never has more than 100 members at a time, no loop lists more than 100 of them.
     private var departures: PacedQueue<PresenceKey>
     private var occupancy: Occupancy
 

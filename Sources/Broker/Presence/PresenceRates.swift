@@ -6,8 +6,8 @@ import Model
 /// Joining a topic and closing the connection do not count, so that many connections of one user can reconnect at the
 /// same time.
 ///
-/// A client that has reached a limit can still leave topics. But its joins are refused, even though joins are not
-/// counted.
+/// Leaving is never refused. Instead, a client that has reached a limit cannot join. This is what slows down a client
+/// that keeps joining and leaving.
 struct PresenceRates {
     /// The maximum number of changes per second that a client makes in one topic.
     private static let topicLimit = 100

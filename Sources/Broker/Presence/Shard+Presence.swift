@@ -95,7 +95,8 @@ extension Shard {
         sessions[sessionIndex].completeDeferredReply()
         sessions[sessionIndex].reads.readEnded()
         let checked = permitted(result, of: name, generation: nil, sessionIndex, &turn)
-        // A session that waits for a topic may list its members before the topic exists.
+        // A session can subscribe to a topic that does not exist yet. It may then list the topic's members, so ignore
+        // `checked`, which would refuse an unknown topic.
         switch isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list): turn.answer(.presence(name, list), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)

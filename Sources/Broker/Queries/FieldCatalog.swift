@@ -13,8 +13,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The limit also guarantees that the stored keys are identical to the keys in the messages. `streamSafe` inserts a
-    /// character into very long runs of combining marks, but it leaves text of this size unchanged.
+    /// The limit also keeps out keys that were altered while being read. The JSON reader inserts a character into very
+    /// long runs of combining marks (see `streamSafe`), but a key within this limit is too short for that.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -195,8 +195,9 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A key can contain dots, so the steps `a` and `b` may stand for one key, `a.b`. `levelCounts` says how
-            // many parts this object's keys have. Join only that many steps, so that long names cost no extra work.
+            // A key can contain dots, so the steps `a` and `b` may stand for one key, `a.b`. Try only the lengths in
+            // `levelCounts`, so that long names cost no extra work. For example, with {1, 2}, the name `a.b.c` is tried
+            // as the keys `a` and `a.b`.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

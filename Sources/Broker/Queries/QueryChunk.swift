@@ -29,17 +29,18 @@ package struct QueryColumn: Sendable, Equatable {
     /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
     /// differently.
     package let role: Role
-    /// The top-level field names of the whole messages in earlier columns, as in a `SELECT *` over a join. They prevent
-    /// name clashes when a row is flattened into one object: a field of this column is renamed if its name is in this
-    /// set.
+    /// The top-level field names that earlier columns already use. In a `SELECT *` over a join, several columns each
+    /// hold a whole message. When the row is flattened into one object, their field names could clash, so a field of
+    /// this column is renamed if its name is in this set.
     ///
     /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
     package let taken: Set<[UInt8]>
 
     package enum Role: Sendable {
         case plain
-        /// The columns that `*` produces: `key` holds a message's key, and `message` holds the message itself.
+        /// The column that `*` produces for a message's key.
         case key
+        /// The column that `*` produces for the message itself.
         case message
     }
 

@@ -52,7 +52,8 @@ package struct RunningQueries {
         for topic in query.topics { readers[topic.name, default: []].insert(id) }
     }
 
-    /// Records that a chunk was sent. The next chunk is produced immediately, or when the connection has room for it.
+    /// Records that a chunk was sent. The next chunk is produced immediately, unless the connection is congested. In
+    /// that case, the query pauses until the connection has room.
     package mutating func answered(_ id: QueryID, chunk number: Int, isCongested: Bool, _ turn: inout Turn) {
         running[id]!.chunks = number + 1
         running[id]!.isPaused = isCongested

@@ -43,8 +43,9 @@ extension SQLParser {
                 mayBeOther: qualifier == nil && (hasOthers[mention.scope] || isAlias(path, from: mention.scope)))
             if !owners.isEmpty, seen.insert(reference).inserted { references.append(reference) }
         }
-        // The expansion of `_meta.*` inserts fields, and each insertion is an edit with an empty range. Another edit
-        // can start at the same byte. Sort by the end of the range too, so that the insertions come first.
+        // To expand `_meta.*`, one edit replaces it with the first field, and edits with an empty range insert the
+        // other fields after it. The next edit can start at that same byte. Sort by the end of the range too, so that
+        // the insertions come first.
         edits.sort { ($0.range.lowerBound, $0.range.upperBound) < ($1.range.lowerBound, $1.range.upperBound) }
         return (found, references, edits)
     }
@@ -108,8 +109,8 @@ extension SQLParser {
         return names
     }
 
-    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` refers to a column alias. If the same `SELECT` also uses
-    /// the name outside these clauses, the name refers to a field instead.
+    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` can only be a column alias. If the same `SELECT` also uses
+    /// the name outside these clauses, as in `SELECT abs(a) AS a … ORDER BY a`, it is looked up as a field.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

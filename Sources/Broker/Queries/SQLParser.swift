@@ -393,7 +393,7 @@ struct SQLParser {
         }
     }
 
-    /// Keywords that neither start a clause nor end an operand.
+    /// Keywords that do not start a clause and cannot be the last word of a value (as `NULL` or `END` can).
     static let operators: Set<String> = [
         "ALL", "AND", "ASC", "BETWEEN", "BY", "CASE", "CROSS", "DESC", "ELSE", "ESCAPE", "EXISTS", "FILTER", "FULL",
         "GLOB",

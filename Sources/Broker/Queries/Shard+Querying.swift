@@ -108,7 +108,8 @@ extension Shard {
             turn.emit(.cancelQuery(id))
             sessions.completeDeferredReply(of: running.connection)
             turn.refuse(refusal, running.connection, running.reference)
-            // The next query starts later. Starting it can deliver records, and a record may be in delivery right now.
+            // Start the next query from a timer. This method can be called while records are being delivered, and
+            // starting a query here could begin a second delivery in the middle of the first.
             turn.schedule(.queuedQueries(running.connection), at: turn.now.monotonic)
         }
     }
@@ -180,8 +181,8 @@ extension Shard {
 }
 
 extension Principal {
-    /// Whether this principal may read every row that `other` may read. This must hold for any list of readers that a
-    /// row could have.
+    /// Whether this principal may read every row that `other` may read, whichever users and groups a row lists as its
+    /// readers.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

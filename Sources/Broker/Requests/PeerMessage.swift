@@ -9,29 +9,31 @@ package enum PeerMessage: Sendable {
     case request(RoutedRequest)
     /// Sends one part of the answer. The last part may be empty.
     case reply(RequestID, payload: [UInt8], isLast: Bool, from: String)
-    /// Reports that the responder will not answer the request, or will not finish an answer that it has begun.
+    /// Reports that the responder has ended the request with an error. The text is the responder's error message.
     case failed(RequestID, String, from: String)
-    /// Reports that the session will not answer the request, or will send no further parts.
+    /// Reports that the responder is absent, busy or gone (see ``Reason``), so no answer or no further parts will come.
     case unanswered(RequestID, Reason, from: String)
     /// Cancels a request, because nobody is waiting for the answer any more.
     case withdrawn(RequestID, from: ConnectionID, session: String)
     /// Sends a message to one member of a queue group.
     case work(GroupDelivery)
-    /// Reports that a message could not be delivered to the chosen queue group member.
+    /// Reports that a queue group member has acknowledged a message. In a group without acknowledgements, this is sent
+    /// as soon as the message is delivered.
     case deliveryAcknowledged(DeliveryID, from: String)
-    /// Reports that a member did not receive the message.
+    /// Reports that a message could not be delivered to the chosen queue group member.
     case deliveryDeclined(DeliveryID, from: String)
     /// Takes a message back from a member that did not acknowledge it in time. The message goes to another member.
     case ackTimedOut(DeliveryID, from: ConnectionID, session: String)
     indirect case consumer(ConsumerMessage)
-    /// A message between a consumer and its node's directory. It is never sent to another node.
+    /// A message between a consumer and its node's ``ConsumerDirectory``. It is never sent to another node.
     indirect case directory(DirectoryMessage)
     case numbering(NumberingMessage)
     case instruction(UserInstruction)
     /// Asks every event loop of a node to count its clients.
     case census(RequestID)
     case counted(CensusReport)
-    /// Asks whether the receiving node has replicated the sender's registry changes.
+    /// Asks whether the receiving node has replicated the sender's changes to the registry (topics, members and
+    /// schedules).
     indirect case registryProbe(RegistryProbe)
     indirect case registryProgress(RegistryProgress)
     /// Reports which webhook events are done, so that no other node sends them. The values are the events'

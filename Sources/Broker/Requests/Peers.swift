@@ -2,9 +2,9 @@ import Model
 
 /// What an event loop knows about the other nodes.
 package struct Peers {
-    /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
+    /// The id and current epoch of every other live node, including those that this node cannot reach.
     package private(set) var runs: Set<Origin> = []
-    /// Tracks the replication of records from ended runs. A run ends when a node's process stops or restarts.
+    /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
     private(set) var unreachable = UnreachableNodes()
     /// The replication progress for the records that nodes wrote before they stopped or restarted.
     package private(set) var ended = EndedRuns()

@@ -1,8 +1,8 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// So that one user cannot block all others, users with few requests may exceed the limit. For example, assume that the
-/// loop has reached a limit of 1,000 requests. It still accepts requests from users who have fewer than 50 pending (5%
-/// of the limit), up to a total of 2,000 (twice the limit). The limit on bytes works in the same way.
+/// One user could use up the limit and block all others, so users with few requests may exceed it. For example, assume
+/// that the loop has reached a limit of 1,000 requests. It still accepts requests from users who have fewer than 50
+/// pending (5% of the limit), up to a total of 2,000 (twice the limit). The limit on bytes works in the same way.
 struct RequestQuota {
     private struct Usage {
         var count = 0

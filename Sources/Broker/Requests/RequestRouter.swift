@@ -29,7 +29,8 @@ package struct RequestRouter {
         /// The topics whose requests this client answers. The value is true once the subscription is active. Only then
         /// does the client receive requests.
         var registrations: [TopicName: Bool] = [:]
-        /// The requests that the client has yet to answer. Each key is the `replyTo` number that the client received.
+        /// The numbers of the requests that the client has sent and that are still pending. They are keys of
+        /// `requests`.
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
@@ -77,9 +78,10 @@ package struct RequestRouter {
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
-        // No responder is known, but do not fail the request yet. A responder may have just subscribed. A loop reads
-        // its sockets before its message queue, so the responder's announcement may still be in that queue. The loop
-        // therefore sends a message to itself, and looks for a responder again when the message arrives.
+        // No responder is known, but one may have just subscribed. Its announcement could still be in this loop's
+        // message queue, because a loop reads its sockets first. So instead of failing the request, the loop sends
+        // itself a message, which queues behind the announcement. When it arrives, the loop looks for a responder
+        // again.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }

@@ -8,8 +8,9 @@ extension Shard {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
-                // If the translation topic is missing, no service translates questions into SQL. Reveal this to every
-                // user, so that the SQLatte protocol can report it to its clients.
+                // A missing `$query/translate` topic means that no service translates natural-language questions into
+                // SQL. Reveal this to every user, regardless of permissions, so that clients of the SQLatte query
+                // protocol can be told.
                 if command.topic == .translations { throw .topicUnknown(command.topic) }
                 throw refusalOfMissing(command.topic, .write, for: principal)
             }

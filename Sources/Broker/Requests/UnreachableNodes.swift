@@ -9,7 +9,7 @@ struct UnreachableNodes {
 
     func contains(_ node: NodeID) -> Bool { nodes.contains(node) }
 
-    /// Whether a node has been unreachable for at least this long without interruption.
+    /// Whether `node` has been unreachable for at least `duration` without interruption.
     func contains(_ node: NodeID, for duration: Duration, at now: MonotonicTime) -> Bool {
         since[node].map { now - $0 >= duration } ?? false
     }

@@ -41,8 +41,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the `$retained` row for a message that has the ``marker`` header. The row replaces the marker with a
-    /// header that holds the message's content. It therefore has no more headers than the message.
+    /// Builds the `$retained` row for a message that has the ``marker`` header. The row drops that header and adds one
+    /// that holds the message's content, so the number of headers does not grow.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)

@@ -86,8 +86,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Whether a retained message may still be sent. It may not if a newer message replaced it during the lookup. The
-    /// subscriber gets the newer message from the live stream, and must not get the old one afterwards.
+    /// Whether a retained message may still be sent. Returns false if a newer message replaced it during the lookup:
+    /// the subscriber gets the newer one from the live stream, and must not get the old one afterwards.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = topics.index(of: retained.message.topic) else { return false }
         return topics[topic].retainedSequence <= retained.row.sequence && mayReceive(retained, at: now, sessionIndex)

@@ -9,7 +9,7 @@ import Model
 /// Holds that are less than ``calm`` apart count as one period of overload, called an *excess*. The client gets one
 /// error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// A period of overload ends once the node has read from the connection for this long without pausing.
+    /// A period of overload ends once reading from the connection has not been paused for this duration.
     static let calm: Duration = .milliseconds(250)
     /// The shortest time for which reading from the connection is paused. This avoids setting a timer for each request
     /// at high rates.

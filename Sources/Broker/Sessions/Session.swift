@@ -12,8 +12,7 @@ package struct Session {
     /// Whether the client was warned that its token will expire soon.
     var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
-    /// The number of cursor entries from this session that count towards
-    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
+    /// The session's wildcard filters.
     var wildcards = SessionWildcards()
     /// The number of cursor entries that the node keeps for this session. It is limited by
     /// ``ShardSettings/pendingCursorEntriesPerConnection``.
@@ -71,8 +70,9 @@ package struct Session {
         /// For a wildcard subscription, the client's cursors that cannot be used yet. Their topics match the wildcard,
         /// but either this event loop does not know the topic yet, or the session may not read it.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The number of entries in this subscription's `since` cursors, not counting the first 128 of each cursor.
-        /// These extra entries count towards the session's limit. See `Cursor.excessEntryCount`.
+        /// The number of entries in this subscription's `since` cursors that count towards
+        /// ``ShardSettings/pendingCursorEntriesPerConnection``. The first 128 of each cursor are free, so a cursor with
+        /// 130 entries counts as 2. See `Cursor.excessEntryCount`.
         var excessEntryCount = 0
 
         /// The number of cursor entries that this subscription adds to the session's total. The total is limited by

@@ -214,7 +214,8 @@ extension Shard {
 
     /// Checks that the session may still receive a topic's messages, and stops delivering them if it may not.
     func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // The topic may have been deleted since the check began, and another topic may have reused its index.
+        // A caller may check many topics over several iterations of the event loop. In the meantime, this topic may
+        // have been deleted and its index reused, so make sure that the session still follows it.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)
         else { return }
         endFeed(sessionIndex, topic, because: refusal, &turn)

@@ -35,8 +35,8 @@ extension Shard {
         _ instruction: UserInstruction, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
-        // An instruction can subscribe a user to any topic. The sender must therefore be an admin whose token has no
-        // `topics` claim.
+        // An instruction can subscribe a user to any topic. The sender must therefore be an admin whose token is not
+        // restricted to certain topics by a `topics` claim.
         guard access.isAdmin(principal), principal.narrowing == nil else {
             return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
         }

@@ -17,9 +17,10 @@ struct Expiries {
         case request(UInt64)
         /// A request that a responder has to answer, identified by connection and reply number.
         case openRequest(ConnectionID, UInt64)
-        /// The number of a message that this loop has sent to a queue group member.
+        /// A queue group message that a client of this loop has to acknowledge, by connection and delivery number.
         case openDelivery(ConnectionID, UInt64)
-        /// A message that this loop has sent to a member of a queue group, by its number.
+        /// A queue group message that this loop has dispatched, by its number. The member that has to acknowledge it
+        /// may be on any loop or node.
         case flight(UInt64)
     }
 

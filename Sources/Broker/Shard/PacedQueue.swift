@@ -5,11 +5,11 @@ enum PacedWork {
     /// Announcing the subscriber counts of ordinary topics.
     case ordinaryCounts
     /// Announcing the subscriber counts of system topics. These counts have their own queue, so that anonymous clients
-    /// cannot delay them.
+    /// cannot delay them by subscribing to many ordinary topics.
     case systemCounts
     /// Announcing that topic members have left.
     case departures
-    /// Telling the other nodes to stop forwarding topics.
+    /// Telling the other nodes to stop forwarding the topics that this loop's subscribers no longer need.
     case unusedInterests
     /// Sending subscriber counts to the clients that observe them.
     case countNotices
@@ -60,8 +60,8 @@ struct PacedQueue<Element: Hashable> {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
     }
 
-    /// Counts extra units of work towards the rate limit, for an element that cost more than one unit. This delays the
-    /// elements after it.
+    /// Counts `units` more against the rate limit, which delays later elements. An element normally costs one unit, but
+    /// a subscriber count that is sent to three clients, for example, costs two extra.
     mutating func charge(extra units: Int, at now: MonotonicTime) {
         for _ in 0..<units { _ = bucket.charge(at: now) }
     }

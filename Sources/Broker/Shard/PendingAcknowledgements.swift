@@ -22,8 +22,8 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription that waits for its queue group's record to become durable. Once the record is durable, the
-        /// shard confirms this id and continues to set up the subscription.
+        /// A subscription that waits for its queue group's record to become durable. The shard uses the id to find the
+        /// subscription again, and then continues to set it up.
         case announcement(InterestID)
         /// A write of a consumer's record. The consumer waits for the result.
         case consumerRecord(ConsumerAddress)
@@ -60,13 +60,13 @@ package struct PendingAcknowledgements {
         return nil
     }
 
-    /// Called when everything up to this local sequence number is on this node's disk.
+    /// Called when everything up to the local sequence number `sequence` is on this node's disk.
     ///
     /// - Returns: the replies that can now be sent.
     package mutating func stored(through sequence: UInt64) -> [Entry] { stored.advance(to: sequence) }
 
-    /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
-    /// the replicas.
+    /// Called when all of this node's own records up to the local sequence number `sequence` are on the disks of a
+    /// majority of the replicas.
     ///
     /// - Returns: the replies that can now be sent.
     package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }

@@ -81,8 +81,8 @@ extension Shard {
         }
     }
 
-    /// Temporarily removes a session from the topic's list of live receivers, so that one message can be withheld from
-    /// that session. The session rejoins the list at the end of the batch.
+    /// Removes a session from the topic's list of live receivers, because the next message excludes that session, and
+    /// everyone on the list gets every message. The session rejoins the list at the end of the batch.
     private func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }

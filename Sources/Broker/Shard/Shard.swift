@@ -23,7 +23,7 @@ package final class Shard {
     var sessions: Sessions
     var topics: Topics
     var subscriptions: Subscriptions
-    /// Jobs that affect many topics.
+    /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
     var rowDeletions: RowDeletions
     var queries: RunningQueries
@@ -56,7 +56,7 @@ package final class Shard {
         case removal(TopicName)
         indirect case retained(ConnectionID, RetainedLookup)
         case numbered(ConnectionID, RequestReference, TopicName, generation: UInt32)
-        /// Converts a bookmark to a cursor for the event loop that asked for it.
+        /// Converts a ``Bookmark`` (a position given as one number) to a cursor, for the event loop that asked.
         case bookmark(RequestID)
         case describe(ConnectionID, RequestReference, TopicName, generation: UInt32)
         case presence(ConnectionID, RequestReference, TopicName)
@@ -105,7 +105,8 @@ package final class Shard {
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
-        /// It is time for ``TopicConfirmations`` to begin or end a round of probes, or to probe the peers again.
+        /// It is time to begin, repeat or end a round in which the peers are asked to confirm changes to topics. See
+        /// ``TopicConfirmations``.
         case topicConfirmations
         /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
         case traces
@@ -244,15 +245,15 @@ package final class Shard {
     /// Whether any write is waiting for a majority of the replicas to sync it to disk.
     package var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
 
-    /// Called when everything up to this local sequence number is on this node's disk.
+    /// Called when everything up to the local sequence number `sequence` is on this node's disk.
     package func durable(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
     }
 
-    /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
-    /// the replicas.
+    /// Called when all of this node's own records up to the local sequence number `sequence` are on the disks of a
+    /// majority of the replicas.
     package func replicated(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -22,7 +22,8 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended because its members' users had no memory quota left for cursors.
+        /// How often a consumer group was suspended because no user in the group had enough memory quota left for the
+        /// group's cursors.
         case groupSuspensions
     }
 

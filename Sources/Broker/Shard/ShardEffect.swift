@@ -80,8 +80,8 @@ package enum ShardEffect: Sendable {
     case release(ConnectionID)
     /// Writes an entry to `$audit`, because the connection's user performed an action or was refused permission for it.
     indirect case record(AuditedAction, by: String, ConnectionID)
-    /// Sends a ping with this number, behind the output that is already queued. When the pong arrives, call
-    /// `pingAnswered`. SSE (server-sent events) connections do not support pings.
+    /// Sends a numbered ping, behind the output that is already queued. When the pong arrives, call `pingAnswered`. SSE
+    /// (server-sent events) connections do not support pings.
     case ping(ConnectionID, UInt64)
     /// Measures how much output is queued for the client. Pass the result to the shard's method `outputMeasured`.
     case measureOutput(ConnectionID)

@@ -6,8 +6,8 @@ package struct ShardSettings: Sendable {
     package var subscriptionsPerConnection = 10_000
     /// The maximum size of the filters of one subscription, in bytes; default 64 KiB.
     package var selectorBytes = 65_536
-    /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. The
-    /// filters are checked for every message.
+    /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
+    /// bounds the work of checking each message against the filters.
     package var selectorBytesPerConnection = 4_194_304
     /// Limits the memory for the cursors that one connection sends in `since`; default 100,000 entries. A cursor has
     /// one entry for each partition of a topic.
@@ -30,8 +30,8 @@ package struct ShardSettings: Sendable {
     /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. The
     /// subscriber needs them because the newest messages may not be in the log yet.
     package var recentMessages = 256
-    /// The maximum total payload size of the messages that are kept for catching up (see ``recentMessages``), in bytes;
-    /// default 256 KiB.
+    /// The maximum total payload size of one topic's recent messages (see ``recentMessages``), in bytes; default 256
+    /// KiB.
     package var recentBytes = 262_144
     /// The maximum size of the messages that one event loop keeps for catching up, for all topics together, in bytes;
     /// default 32 MiB. At the limit, the loop drops them all, and subscribers read them from the log.
@@ -79,8 +79,8 @@ package struct ShardSettings: Sendable {
     package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. For a
-    /// user whose own share is under 5% of this limit, the limit is 25% higher.
+    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. A user
+    /// who has few of them (less than 5% of the limit) can still add more, until the loop is 25% over the limit.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
@@ -174,7 +174,7 @@ package struct ShardSettings: Sendable {
     package var requestsPerSecond: Int?
     /// How many requests a connection can send in a burst; default nil, which allows one second's worth.
     package var requestBurst: Int?
-    /// How long a connection can exceed its request rate before it is closed with 1008; default 10 s.
+    /// How long a connection can exceed its request rate before it is closed with WebSocket code 1008; default 10 s.
     package var excessLimit: Duration = .seconds(10)
     /// How long a client has to authenticate if it connects without a token; default 10 s. After this time, the
     /// connection is closed with code 1008.

@@ -3,20 +3,21 @@ import Model
 /// Tracks which memory topics an event loop has asked other nodes to forward. Also tracks the subscriptions that are
 /// waiting for those nodes to confirm.
 package struct Interests {
-    /// How many levels of a wildcard the other nodes are told. For a longer wildcard, they forward more topics than it
-    /// matches.
+    /// The number of levels after which a long wildcard is cut off before it is sent to the other nodes. For example,
+    /// `a/+/c/d/e/f/g/h` is sent as `a/+/c/d/e/f/#`, so they forward more topics than needed.
     ///
-    /// A peer matches each memory topic against the wildcards of all of this node's clients, on its control plane. With
-    /// this limit, the search follows at most about 128 paths, however many users and connections there are.
+    /// A peer matches each memory topic against the wildcards of all of this node's clients, on its control plane. The
+    /// search can branch in two at each level (the name or `+`). So with this limit, it follows at most about 128
+    /// paths, however many users and connections there are.
     private static let announcedLevels = 6
 
     private let limit: Duration
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left. The other nodes still forward the matching messages. Each time this
-    /// loop adds a new filter, it immediately withdraws an unused one. So the other nodes never hold more of its
-    /// filters than it had in use at its peak.
+    /// The filters that have no subscriptions left, and are waiting to be withdrawn from the other nodes at a limited
+    /// rate. Whenever this loop adds a new filter, it also withdraws one of these at once. So the other nodes never
+    /// hold more filters for this loop than the loop has ever used at one time.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -69,7 +70,7 @@ package struct Interests {
         if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
     }
 
-    /// Tells the other nodes to stop forwarding the next batch of unused filters.
+    /// Takes the next batch of unused filters, and tells the other nodes to stop forwarding the matching messages.
     mutating func withdrawUnused(_ turn: inout Turn) {
         var filters: [TopicFilter] = []
         while let filter = unused.next(&turn) { filters.append(filter) }

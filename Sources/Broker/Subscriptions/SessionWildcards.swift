@@ -12,13 +12,14 @@ struct SessionWildcards {
     /// Copying an empty tree is much faster than creating one, and every session needs one.
     private static let noFilters = FilterTree<Void>()
 
-    /// Searching filters with this many levels in total takes about as long as the other work for one topic.
+    /// The number of filter levels that count as one unit of work in ``costPerTopic``. Matching a topic against 32
+    /// levels takes about as long as all other work for that topic.
     private static let levelsPerUnitOfWork = 32
 
     private var filters = noFilters
     /// The number of filters with each shape.
     private var shapes: [String: Int] = [:]
-    /// The total number of levels of the different shapes.
+    /// The number of levels in each shape, summed over all shapes.
     private var levelCount = 0
     /// The user whose quota the filters count towards: the session's user when it added the first of them.
     private var owner = ""
@@ -80,7 +81,7 @@ struct SessionWildcards {
         if shapes.count > others { quotas.insert(Self.shape(of: filter), besides: others, for: owner) }
     }
 
-    /// Removes a filter, and returns its shape to the quota if no other filter has that shape.
+    /// Removes a filter. If it was the last one of its shape, that shape stops counting towards the user's quota.
     mutating func remove(_ filter: TopicFilter, _ quotas: inout WildcardQuotas) {
         let before = shapes.count
         remove(filter)

@@ -119,8 +119,9 @@ extension Shard {
         presence.changeOccupancy(
             task.filter, of: task.connection, at: sessions[sessionIndex].address, from: old, to: task.channel.occupancy,
             &turn)
-        // Treat a topic that the session may not read like a topic that does not exist. Otherwise, a client could find
-        // out that the topic exists by testing whether its cursor counts towards the limit on cursor entries.
+        // Keep the client's cursors for topics that do not exist yet. They count towards the limit on cursor entries.
+        // Also keep those for topics that the session may not read. Otherwise, a client could use the limit to find out
+        // whether such a topic exists.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && readable($0.key, sessionIndex) == nil }
@@ -257,7 +258,8 @@ extension Shard {
 }
 
 extension TopicPage {
-    /// The start cursor, moved back to just before any gaps. The client advances past each gap when it is reported.
+    /// The start cursor, moved back to just before any gaps. The client moves its cursor past a gap only when it
+    /// receives the report of that gap.
     var cursorBeforeGaps: Cursor {
         var startCursor = cursor
         for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }

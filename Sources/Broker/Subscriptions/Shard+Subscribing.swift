@@ -169,8 +169,8 @@ extension Shard {
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = readRefusal(sessionIndex, topic) else { return }
-        // If the topic did not exist, the client would be refused for `action`. Refuse the same action here, or the
-        // error text would reveal that the topic exists.
+        // The error text must not reveal that the topic exists. For a missing topic, the error names `action` as the
+        // forbidden action. So name `action` here too, even though the check that failed was for reading.
         throw action == .consume ? consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -184,8 +184,7 @@ extension Shard {
                 + "take at most \(limit): unsubscribe from something first")
     }
 
-    /// Checks whether the node can keep this many more cursor entries for a connection. Returns nil if it can, and a
-    /// refusal otherwise.
+    /// Returns a refusal if adding `entries` would exceed the connection's limit on cursor entries; nil otherwise.
     func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
         let count = sessions[sessionIndex].pendingCursorEntries + entries
         guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }

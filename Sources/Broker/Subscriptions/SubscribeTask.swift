@@ -55,8 +55,8 @@ package struct SubscribeTask {
 
     /// The start position that the client asked for in a topic.
     ///
-    /// If the client sent cursors only for other topics, the subscription starts at this topic's oldest message. With
-    /// `.recent`, it starts at the time given in `since` instead.
+    /// If the client sent cursors only for other topics, the subscription starts at this topic's oldest message. But if
+    /// the client also gave a time for topics without a cursor (`.recent`), it starts at that time.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

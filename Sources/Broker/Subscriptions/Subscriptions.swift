@@ -119,7 +119,7 @@ package struct Subscriptions {
             if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
                 sessions[sessionIndex].tasks[task.filter] = nil
             }
-            // Replace the empty dictionary to free its memory. Most sessions never subscribe again.
+            // An emptied dictionary keeps its storage, so assign a new one. Most sessions never subscribe again.
             if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)

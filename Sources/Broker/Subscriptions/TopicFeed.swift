@@ -32,9 +32,9 @@ struct TopicFeed {
         var snapshotThrough: UInt64 = 0
         /// Whether delivery must wait, because the reply to the subscription has to be sent first.
         var isHeld = false
-        /// Whether a read for this topic is waiting in the connection's read queue.
+        /// The read of the log that is in progress; nil if there is none.
         var read: ReadID?
-        /// Whether a read is in the connection's queue.
+        /// Whether a read for this topic is waiting in the connection's read queue.
         var isQueued = false
     }
 

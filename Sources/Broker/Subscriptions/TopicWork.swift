@@ -9,8 +9,8 @@ struct TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// How many topics the replies to a congested session may list in total. Its further wildcard subscriptions wait
-    /// until the client has read these replies.
+    /// The reply to a wildcard subscription lists the matching topics. Once a congested session has been sent this many
+    /// topics in such replies, its next wildcard subscription waits until the client has read them.
     static let unreadTopicLimit = 4_096
 
     enum Job {
@@ -63,7 +63,8 @@ struct TopicWork {
     private var turns = Deque<ConnectionID>()
     /// For each congested session, how many topics were listed in the replies that it got while congested.
     private var unreadTopics: [ConnectionID: Int] = [:]
-    /// The sessions whose jobs wait until the client reads. They are not in `turns`.
+    /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
+    /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
@@ -117,7 +118,8 @@ struct TopicWork {
         var followed = followed
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
             // Continue where the unfinished check stopped, and then wrap around. If every check started at the first
-            // topic, a client that keeps changing its token would never lose the last ones.
+            // topic, a client could keep restarting the check by changing its token, and so keep receiving the last
+            // topics after it has lost access to them.
             if let next = unfinished.followed.first {
                 followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
             }
@@ -167,7 +169,7 @@ struct TopicWork {
         unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
     }
 
-    /// Puts a job back at the front of its session's queue, and stops serving the session until it is drained.
+    /// Puts a job back at the front of its session's queue, and pauses the session's jobs until its congestion ends.
     mutating func suspend(_ job: Job, of connection: ConnectionID) {
         jobs[connection, default: Deque()].prepend(job)
         suspended.insert(connection)

@@ -15,8 +15,7 @@ struct WildcardActivation {
     /// The topics found so far for the wildcard, ordered by name. Topics that were created during the search can be out
     /// of order. Some topics may have been deleted since they were found.
     private(set) var topics: [TopicIndex] = []
-    /// The topics found so far for the wildcard. A topic is removed if the session stops following it. The set is empty
-    /// once the subscribe reply has been sent.
+    /// The entries of `topics` that the session still follows. The set is empty once the subscribe reply has been sent.
     private var gathered: Set<TopicIndex> = []
     /// How many entries of `topics` have been released for delivery; nil until the subscribe reply is sent.
     private(set) var released: Int?

@@ -3,12 +3,14 @@
 /// When a topic is created or changed, the loop searches the wildcards of all sessions, and then visits each
 /// subscription that matches. A limit for each connection is not enough, because a user can open many connections.
 struct WildcardQuotas {
-    /// Limits the search: the maximum total number of levels of one user's different deep shapes. A shape is deep if it
-    /// has more than ``ConsumerLimits/shallowLevels`` levels. It counts once, however many sessions use it.
+    /// How many levels the deep shapes of one user can have in total. This bounds the time to search the wildcards. A
+    /// shape is deep if it has more than ``ConsumerLimits/shallowLevels`` levels. Each shape counts once, however many
+    /// sessions use it.
     static let deepLevelsPerUser = 2_048
-    /// How many shapes a session can have without using ``extraShapesPerUser``.
+    /// How many shapes a session can have before further ones count towards ``extraShapesPerUser``.
     static let freeShapesPerSession = 16
-    /// Limits the matches: how many further shapes the sessions of one user can have in total.
+    /// How many shapes beyond ``freeShapesPerSession`` the sessions of one user can have in total. This bounds the
+    /// number of subscriptions that can match one topic.
     static let extraShapesPerUser = 1_024
 
     private struct Usage {

@@ -4,8 +4,8 @@ import Model
 /// A publish to a table, interpreted as a row with a key and a value.
 ///
 /// The key is the `key` of the publish, or else the `id` in the message. The value is normally the whole message. But
-/// if the message has Daptin's form `{"type", "id", "attributes"}`, the value is `attributes`. Publishing `null`
-/// deletes the row.
+/// if the message has the form `{"type", "id", "attributes"}`, which clients of the Daptin server use, the value is
+/// `attributes`. Publishing `null` deletes the row.
 struct RowMessage {
     let key: String
     let payload: [UInt8]

@@ -147,7 +147,7 @@ extension Shard {
     /// Called when the last value of a row has been read for its deletion. Continues with the publishes that were
     /// waiting for this read.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
-        // The table may have been deleted in the meantime.
+        // Apply the pending records first, because one of them may have deleted the table.
         deliver(ledger.drainMailbox(), &turn)
         var batch = rowDeletions.rowRead(id, result, of: name, &sessions)
         sequence(&batch, &turn)

@@ -42,7 +42,7 @@ extension Shard {
             access.refusal(of: action, on: name, standIn(for: name, principal), for: principal) == nil
         else { throw refusalOfMissing(name, action, for: principal) }
         // A client with delegated rights is checked only by its protocol's own access rules, so it could create topics
-        // with any names. To leave room for other clients, only half of the topic limit applies to such a client.
+        // with any names. To leave room for others, such a client gets a stricter topic limit: half the usual one.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -248,7 +248,7 @@ extension Shard {
         _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        // Another loop or a peer may just have changed who manages the topic.
+        // Apply the pending records first: another loop or a peer may just have changed who manages the topic.
         deliver(ledger.drainMailbox(), &turn)
         switch find(name, toDo: .manage, sessionIndex, &turn) {
         case .success(let topic): return topic
@@ -358,7 +358,7 @@ extension Shard {
             if topics.confirmations.isEmpty, peers.reachable.isEmpty {
                 acknowledge(pending, &turn)
             } else {
-                // This loop has not applied the write yet.
+                // This loop has not applied the write yet, so `topics` still holds the previous definition.
                 let replaced = topics[write.definition.name]?.definition
                 topics.confirmations.append(pending, replacing: replaced, &turn)
             }

@@ -94,7 +94,8 @@ extension Shard {
         _ topic: TopicIndex, isNew: Bool, _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name else { return }
-        // One search serves all sessions, because a search costs much more than adding a session to the topic.
+        // Search for matching wildcards once for all sessions. A search for each session would cost much more than
+        // adding that session to the topic.
         var connections: [ConnectionID] = []
         var filters: [ConnectionID: [TopicFilter]] = [:]
         for (filter, subscribers) in subscriptions.wildcards(matching: name) {

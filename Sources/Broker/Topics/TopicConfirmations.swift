@@ -21,8 +21,8 @@ struct TopicConfirmations {
     /// For each connection and topic, the latest write that has not been answered yet. If a connection overrides its
     /// own earlier write, that is not a conflict.
     private var latest: [Key: Write] = [:]
-    /// The local sequence number of the last write that another client has overridden, for each key in `latest`. The
-    /// earlier writes with that key count as overridden too.
+    /// For each connection and topic, the local sequence number of the last write that was overridden by another
+    /// client. The connection's earlier writes to that topic count as overridden too.
     private var overriddenThrough: [Key: UInt64] = [:]
     /// The peers that did not confirm a round in time. New rounds skip each of these peers until the given time.
     private var lagging: [NodeID: MonotonicTime] = [:]
@@ -62,8 +62,9 @@ struct TopicConfirmations {
         /// The position of this node's last registry record when the round began.
         let position: UInt64
         let deadline: MonotonicTime
-        /// The peers that have not confirmed the round. A peer's value is nil until the peer reports that it has this
-        /// node's registry records up to `position`.
+        /// The peers that have not confirmed the round. A peer's value is nil until the peer answers that it has this
+        /// node's registry records up to `position`. The value then holds that answer, until this node has also
+        /// received the peer's records.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
     }

@@ -91,7 +91,7 @@ struct TopicNames {
         return portion
     }
 
-    /// Binary search: returns the first index whose element is not before the wanted one.
+    /// Binary search: returns the first index for which `isBefore` is false, or `elements.count` if there is none.
     private static func position<Element>(in elements: [Element], _ isBefore: (Element) -> Bool) -> Int {
         var (low, high) = (0, elements.count)
         while low < high {

@@ -153,8 +153,8 @@ package struct Topics {
     /// Returns the definition to use when checking who may read a topic.
     ///
     /// This is normally the topic's own definition. A dead-letter topic uses the current definition of its source topic
-    /// instead. If the source was deleted, only the owner may read the dead letters. The dead-letter topic's own mask
-    /// cannot be used, because it does not follow changes to the source's mask.
+    /// instead. If the source was deleted or recreated, only the owner may read the dead letters. The dead-letter
+    /// topic's own permission mask cannot be used, because it does not follow changes to the source's mask.
     func readDefinition(of state: TopicState) -> TopicDefinition {
         let own = state.definition
         guard let name = state.name.deadLetterSource else { return own }

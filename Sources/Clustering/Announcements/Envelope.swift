@@ -11,7 +11,7 @@ package struct Envelope: Equatable, Sendable {
     package let sender: Int
     /// The content, which only event loops can decode.
     package let bytes: [UInt8]
-    /// When the message is returned to the sending event loop if the receiving node cannot be reached.
+    /// A message that cannot reach its node is returned to the sending event loop. This policy decides when.
     package let returnPolicy: ReturnPolicy
     /// The minimum wire format version that the receiver needs to decode the content.
     package let needs: UInt8

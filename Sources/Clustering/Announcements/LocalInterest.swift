@@ -37,7 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// The version of the set that added the oldest filter matching `topic`; nil if no filter matches.
+    /// Finds the oldest filter that matches `topic`, and returns the version in which it was added; nil if no filter
+    /// matches.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

@@ -17,8 +17,9 @@ package struct MemoryGaps {
     /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
 
-    /// Records a gap: a partition has messages up to `offset`, but this node lacks some of them. If `record` revealed
-    /// the gap, it is buffered. If there are too many gaps already, the missing messages are reported as lost instead.
+    /// Records a gap: a partition has messages up to `offset`, but this node lacks some of them. If a record revealed
+    /// the gap by arriving out of order, pass it as `record` to have it buffered. If there are too many gaps already,
+    /// the missing messages are reported as lost instead.
     ///
     /// - Parameter run: the current process of the publishing node. If a different process wrote the partition, the
     ///   call does nothing.
@@ -57,7 +58,7 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Ends a fetch. Called when the other node has finished sending whichever requested messages it still has.
+    /// Ends a fetch. Called when `node` has sent its whole answer, which can lack messages that `node` no longer has.
     /// Buffered out-of-order records that are now in sequence are passed to the ledger.
     ///
     /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.

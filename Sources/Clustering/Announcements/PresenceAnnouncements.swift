@@ -163,7 +163,7 @@ package struct PresenceShift: Sendable {
 }
 
 extension PresenceChange {
-    /// Adapts the change for a peer that uses this version of the wire format.
+    /// Adapts the change for a peer whose wire format version is `version`.
     ///
     /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The change
     /// cannot simply be left out, because both nodes count the changes to calculate the set's version.

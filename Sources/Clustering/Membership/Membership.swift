@@ -222,8 +222,8 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // If the sender is still unknown, exchange member lists to get its record. Skip the exchange if this packet is
-        // itself a member list, because every list starts with the sender's record.
+        // If the sender is still unknown, exchange member lists to get its record. A `.sync` packet (see above) needs
+        // no exchange: it is part of a member list, and every list starts with the sender's record.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
@@ -248,7 +248,7 @@ package struct Membership: Sendable {
         }
         if sender.node == local.id {
             // The sender has this node's id. Either this node has contacted itself through a seed address, or another
-            // process uses the same id.
+            // process uses the same id. If two processes are both running, the older one keeps the id.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -361,8 +361,9 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Handles what another member reports about this node. If the report is false, this node refutes it. If a newer
-    /// process owns the node id, or the node was removed, this process stops taking part in the cluster.
+    /// Handles what another member reports about this node. If the report is false, this node refutes it. If the report
+    /// says that a newer process has taken over the node id, or that the node was removed, this process stops taking
+    /// part in the cluster.
     private mutating func refute(_ claim: Member, into effects: inout [MembershipEffect]) {
         if claim.run > local.run { return yield(to: claim.run, into: &effects) }
         if claim.run < local.run { return view.resendLocal() }

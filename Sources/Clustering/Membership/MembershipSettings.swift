@@ -10,7 +10,7 @@ package struct MembershipSettings: Sendable {
     /// How long to wait for an answer to a direct ping before other members are asked to ping the target. Must exceed
     /// the usual round-trip time.
     package var probeTimeout: Duration = .milliseconds(100)
-    /// If a member does not answer a ping, this node asks this many other members to ping it (SWIM §4.1: k).
+    /// How many other members this node asks to ping a member that has not answered a direct ping (SWIM §4.1: k).
     package var relays = 3
     /// Sets the minimum time before a suspected member is declared dead. With N living members, that time is
     /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.

@@ -70,8 +70,8 @@ extension Replication {
 
     /// Notes that pulls and fetches have made progress when records arrive. Also handles the records that were refused.
     ///
-    /// A record is refused if earlier records are missing. If the sending peer wrote the refused record, this node asks
-    /// the peer to resend its records from the positions that this node has synced.
+    /// A record is refused if earlier records are missing. If the sending peer wrote the refused record, this node
+    /// tells the peer how far it has synced, and the peer resends its records from there.
     ///
     /// - Returns: the last refused position in each slot (hash bucket of topics). Only records that the peer's current
     ///   process wrote are considered.

@@ -2,9 +2,9 @@ import Model
 
 // Requests missing records from peers, in cases where the records would not arrive without a request.
 extension Replication {
-    /// A hash that summarizes which records this node has synced. It leaves out records whose writer is still pushing
-    /// to this node. What remains are, for example, the records of processes that have ended. If two nodes have
-    /// different hashes, they exchange their positions to find out which records to request.
+    /// A hash of how far this node has synced the records of each process that is not pushing to it, such as a process
+    /// that has ended. If two nodes have different hashes, they exchange their positions to find out which records to
+    /// request.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
@@ -83,7 +83,7 @@ extension Replication {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that the next write to a row builds on the row's newest
-        // version.
+        // version. Rows keep their positions, because the sequencer merges a row even if it has seen it before.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }

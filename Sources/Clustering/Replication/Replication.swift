@@ -167,7 +167,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Sends `interestConfirmed` once every reachable member has received all earlier announcements.
+    /// Sends `interestConfirmed` to the event loop `loop` once every reachable member has received all presence changes
+    /// that were announced before this call.
     package mutating func confirmAnnouncements(loop: Int, id: UInt64, in turn: inout ReplicationTurn) {
         presence.awaitConfirmation(loop: loop, id: id)
         flush(in: &turn)
@@ -311,7 +312,7 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When ``advance(in:)`` must be called next. Calls to other methods do not replace that call.
+    /// When ``advance(in:)`` must be called next, even if other methods are called in the meantime.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
@@ -346,8 +347,8 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// Whether a node can store records, as far as this node knows. A peer whose disk refuses records still sends
-    /// frames, but it grants no flow control credit.
+    /// Whether a node can store records, as far as this node knows. If a peer keeps sending frames but grants no flow
+    /// control credit for `noCreditLimit`, this node assumes that the peer's disk refuses records.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true

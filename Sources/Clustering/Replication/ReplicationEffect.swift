@@ -14,7 +14,7 @@ package enum ReplicationEffect: Sendable {
     case resolve(AbsentRange, RepairOutcome)
     /// This node's records up to this local sequence number are now on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
-    /// Every reachable member has confirmed the announcement that this event loop is waiting for.
+    /// Tell the event loop `loop` that every reachable member has confirmed its announcement `id`.
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])

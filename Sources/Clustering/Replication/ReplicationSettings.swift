@@ -34,10 +34,10 @@ package struct ReplicationSettings: Sendable {
     /// How long a peer may send nothing, or leave frames unacknowledged, before event loops stop sending work to it.
     package var silenceLimit: Duration = .seconds(2)
     /// If a peer grants no flow control credit for this long, its disk is assumed to refuse records. Other nodes then
-    /// run the schedules that the peer was running.
+    /// take over the scheduled actions that the peer was running.
     package var noCreditLimit: Duration = .seconds(2)
-    /// How long one direction of a connection may be silent before the connection is replaced. This is also the timeout
-    /// of each new connection.
+    /// How long one direction of a connection may be silent before the connection is replaced. If the new connection
+    /// stays silent for this long, it is replaced too.
     ///
     /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
     /// it at 1 s. At 2 s, the next connection starts.
@@ -52,8 +52,8 @@ package struct ReplicationSettings: Sendable {
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
     package var pullTimeout: Duration = .seconds(5)
-    /// The maximum number of pulls (requests for records) that this node queues for one peer. Further pulls from that
-    /// peer are ignored, and the peer repeats them later.
+    /// How many of one peer's requests for records (pulls) may wait on this node. Further requests are ignored, and the
+    /// peer repeats them later.
     package var maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
@@ -91,7 +91,7 @@ package struct ReplicationSettings: Sendable {
     /// fetched again later.
     package var earlyBytes = 1_024 * 1_024
 
-    /// When this node asks a peer for lost records, how long it waits before it asks another peer.
+    /// How long this node waits for a peer to send the requested lost records before it asks another peer.
     package var repairTimeout: Duration = .seconds(5)
     /// How long to wait for unreachable peers before readers are told that records are lost.
     package var repairReportDelay: Duration = .seconds(10)

@@ -10,8 +10,8 @@ package struct CentrifugoSettings: Sendable {
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
-    /// The topic prefixes of Pusher apps. A Centrifugo namespace's permissions do not apply to topics with these
-    /// prefixes.
+    /// The topic prefixes of Pusher apps. A namespace's options never give a Centrifugo client access to topics with
+    /// these prefixes.
     package var reservedPrefixes: [String] = []
     /// The prefix of personal channels; nil disables them. Each user is subscribed to the channel whose name is this
     /// prefix followed by the user's name.
@@ -33,18 +33,20 @@ package struct CentrifugoSettings: Sendable {
     /// How durably a message must be stored before its publish is answered. Applies to channels with history.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The user name under which the server API publishes. This user also owns the topics of channels.
+    /// The user name under which the server API publishes. This user also owns the topic of a channel, unless the
+    /// channel's first user becomes the owner.
     ///
-    /// The leading `$` matters. For such a user, the broker detects duplicates by message id and does not compare their
-    /// content. Centrifugo's `idempotency_key` requires this behavior.
+    /// If a user's name starts with `$`, the broker detects duplicates of the user's messages by message id, and does
+    /// not compare their content. Centrifugo's `idempotency_key` requires this behavior.
     package static let serverUser = "$centrifugo"
 
     package init() {}
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The topic name prefixes that are reserved for the application, such as `chat:` for the namespace `chat`.
-    /// Channels without a namespace cannot be reserved, because their names look like those of any other topic.
+    /// The prefixes of the topics that ``serverUser`` owns no matter who creates them, such as `chat:` for the
+    /// namespace `chat`. Channels without a namespace are not covered, because their names look like those of any other
+    /// topic.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {

@@ -2,11 +2,11 @@ import Broker
 import JSON
 import Model
 
-/// One operation of a conversation, from `subscribe` to `complete`.
+/// One GraphQL operation on a WebSocket connection, from the `subscribe` message to the `complete` message.
 struct GraphQLOperation {
     let id: String
-    /// The operation's number within the connection. For a subscription, this is also the id of the session (the
-    /// branch) in which the subscription runs.
+    /// The operation's number within the connection. Each subscription runs in a broker session of its own, and this
+    /// number is also the ``BranchID`` that identifies that session.
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?

@@ -114,10 +114,12 @@ struct LensesAnswer {
         return writer.bytes
     }
 
-    /// Writes `key` and `value`.
+    /// Writes a row's `key` and `value`.
     ///
-    /// - `key` is written only if the query selects `*`, and exactly one of the resulting columns is a message key.
-    /// - If the only column is a whole message, `value` is that message.
+    /// `SELECT *` produces two columns per table: one with the role `.key`, and one that holds the whole message.
+    /// - `key` is written only if there is exactly one `.key` column, and it is not null. `value` is built from the
+    ///   other columns.
+    /// - If `value` is built from a single column that holds a whole message, `value` is that message.
     /// - Otherwise, `value` is an object with one field per column. If a column holds a whole message, the fields of
     ///   that message become fields of the object.
     private func values(_ row: QueryRow, _ columns: [QueryColumn], to writer: inout JSONWriter) {

@@ -25,7 +25,8 @@ enum LensesStatement: Equatable {
                 throw .queryWrong("\"\(text.prefix(64))\" is unknown; use DESCRIBE TABLE and a name")
             }
             let name: String = words[2...].joined(separator: " ")
-            // Look at bytes, because a single `Character` can have thousands of combining marks.
+            // Check for quotes in the bytes, not in the `Character`s. Comparing `Character`s can be slow, because a
+            // single one can have thousands of combining marks.
             let bytes = Array(name.utf8)
             let isQuoted = bytes.count > 2 && "`\"'".utf8.contains(bytes[0]) && bytes.first == bytes.last
             self = .describeTable(isQuoted ? String(decoding: bytes[1..<(bytes.count - 1)], as: UTF8.self) : name)

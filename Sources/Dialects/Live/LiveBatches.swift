@@ -6,9 +6,9 @@ import Model
 struct LiveBatches {
     /// The maximum number of requests in a batch.
     static let limit = 1_000
-    /// The maximum number of incomplete batches per conversation.
+    /// The maximum number of incomplete batches per connection.
     static let openLimit = 64
-    /// The maximum total size of a conversation's buffered responses, in bytes. Responses are buffered until every
+    /// The maximum total size of a connection's buffered responses, in bytes. Responses are buffered until every
     /// request in their batch has been answered.
     static let byteLimit = 16 << 20
 

@@ -23,7 +23,8 @@ package final class LiveConversation: TranslatingDialect {
     package enum Variant: String, Sendable {
         /// The message as the publisher sent it.
         case plain
-        /// The message in base64, as a string. Clients of Daptin ask for it with `?encoding=base64`.
+        /// The message in base64, as a string. This is for clients that were written for another server, Daptin. They
+        /// ask for it with `?encoding=base64`.
         case base64
         /// Like `plain`, but events omit `id`, `timestamp` and `source`. They also omit `event` if it has the default
         /// value.
@@ -122,11 +123,12 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    /// The maximum total size of the additional copies that one frame may cause by naming several topics. The broker
-    /// executes all commands of a frame before it serves other clients.
+    /// The maximum total size of the extra copies that one frame may cause, in bytes. A request that names three topics
+    /// causes two extra copies of its data. The size is limited, because the broker executes all commands of a frame
+    /// before it serves other clients.
     private static let copyLimit = 4 << 20
 
-    /// The size of the additional copies that one request causes. `commands` has one command for each of its topics.
+    /// The size of the extra copies that one request causes. `commands` has one command for each topic in the request.
     private static func copiedBytes(in commands: [Command]) -> Int {
         commands.count > 1 ? (commands.count - 1) * commands[0].contentSize : 0
     }
@@ -150,8 +152,8 @@ extension Command {
         }
     }
 
-    /// This command, changed if necessary so that the broker always answers it: in a publish, `ack: none` becomes `ack:
-    /// accepted`.
+    /// This command, changed if necessary so that the broker always answers it: in a publish, `ack: none` becomes
+    /// `ack: accepted`.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

@@ -45,8 +45,9 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns the reference that matches the broker's reply to this request. A client may omit `id` from a publish or
-    /// from a consumer's acknowledgement. The client then gets a reply only if the command is refused.
+    /// Returns a reference to this request, which is later used to address the broker's reply. A client may omit `id`
+    /// from a publish or from a consumer's acknowledgement. The client then gets a reply only if the command is
+    /// refused.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

@@ -85,7 +85,8 @@ enum LiveReplies {
             settings(definition.settings, to: &writer)
         case .permission(let definition):
             name(definition.name, nil, to: &writer)
-            // Clients of Daptin expect these values: tables are "system" topics, and streams are "user" topics.
+            // Clients written for the Daptin server expect these values: tables are "system" topics, and streams are
+            // "user" topics.
             for (key, value) in [("owner", definition.owner), ("type", definition.kind == .table ? "system" : "user")] {
                 writer.key(key)
                 writer.string(value)

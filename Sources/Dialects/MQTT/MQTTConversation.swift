@@ -50,8 +50,9 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
-    /// Lets all messages pass before authentication. This is safe for two reasons: this type refuses all text messages,
-    /// and the decoder makes sure that CONNECT is the first packet.
+    /// The gate, which normally filters messages until the client has authenticated, lets everything pass. MQTT needs
+    /// no such filter: this type refuses all text messages, and the decoder makes sure that CONNECT is the first
+    /// packet.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {

@@ -6,8 +6,9 @@ import Model
 struct MQTTPublisher {
     /// The Receive Maximum that the node announces.
     ///
-    /// Many clients ignore this value. So when a client has this many unanswered packets, the node only stops reading
-    /// from it. The node disconnects a client only if the client has too many unreleased QoS 2 messages.
+    /// Many clients ignore this value, so the node is lenient: when this many of a client's packets are unanswered, the
+    /// node pauses reading instead of disconnecting. QoS 2 messages that await PUBREL are the exception: a client that
+    /// has too many of them is disconnected.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
@@ -42,7 +43,7 @@ struct MQTTPublisher {
     }
 
     private enum Action {
-        /// `number` is nil at QoS 0.
+        /// `number` identifies the publish's entry in `answers`. It is nil at QoS 0, where the client gets no answer.
         case publish(Command.Publish, number: UInt32?)
         case complete(id: UInt16)
     }

@@ -159,8 +159,9 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // If `messages` has no entry, this publish was a retry after an attempt to create the topic. That attempt
-        // failed, and the client has already received the error.
+        // When a topic is missing, the code below sends two requests at once: create the topic, and publish again. If
+        // the creation fails, the client gets that error and the entry in `messages` is removed. The second publish
+        // then fails too, but must not produce another error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

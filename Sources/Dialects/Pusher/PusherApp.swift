@@ -51,8 +51,9 @@ package final class PusherApp: Sendable {
 
         /// The permission mask of the topics that the app creates.
         fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // On a system topic, other Roost users (guests) get at most the permissions Peek and Read. They must not
-            // get Execute, because that would allow even users without a role to send requests to the topic.
+            // On a system topic (its name starts with `$`), ordinary Roost users, called guests, get at most Peek and
+            // Read. They must not get Execute, the right to write: with it, even users without a role could send
+            // requests to the topic.
             let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }

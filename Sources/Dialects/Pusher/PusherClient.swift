@@ -119,8 +119,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // Only for subscriptions and client events can the protocol report a refusal. For other requests, close the
-        // connection, because the client would otherwise assume that the request succeeded.
+        // The protocol can report a refusal only for subscriptions and client events. If any other request is refused,
+        // close the connection, because the client would otherwise assume that the request succeeded.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):

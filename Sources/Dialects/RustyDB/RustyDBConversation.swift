@@ -147,8 +147,8 @@ package final class RustyDBConversation: Dialect {
     }
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // Every registered query has a number. If the number is missing, the query was refused before it was
-        // registered.
+        // `reference.batch` holds the number that the query got when it was registered. If it is nil, the query was
+        // refused before that point.
         guard let number = reference.batch else { return [.send(replies.text(reply, to: reference))] }
         let outcome: RustyDBQueries.Outcome
         switch reply {
@@ -173,8 +173,8 @@ package final class RustyDBConversation: Dialect {
             return [.send(replies.subscribed(subscription.topics, subscription.cursors, id: reference.id))]
         case .followingFigures: return []
         case .refused(let refusal):
-            // If the broker refuses one topic, end the whole subscription. This is safe, because the client gets its
-            // confirmation only after all topics have succeeded.
+            // If the broker refuses one topic, end the whole subscription. The client has not been told that the
+            // subscription succeeded, because the confirmation is sent only after all topics have succeeded.
             guard subscriptions.remove(branch) else { return [] }
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,

@@ -156,8 +156,8 @@ package final class SQLatteConversation: Dialect {
     private static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // Every registered query has a number. If the number is missing, the query was refused before it was
-        // registered.
+        // `reference.batch` holds the number that the query got when it was registered. If it is nil, the query was
+        // refused before that point.
         guard let number = reference.batch else {
             guard case .refused(let refusal) = reply else { return [] }
             return [.send(SQLatteReplies.refusal(refusal, to: "query"))]

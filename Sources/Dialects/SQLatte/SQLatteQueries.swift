@@ -59,7 +59,7 @@ struct SQLatteQueries {
         return lastNumber
     }
 
-    /// Stores a part of the translator's reply.
+    /// Stores the first part of the translator's reply, and ignores later parts.
     mutating func addTranslation(_ payload: [UInt8], to number: UInt32) {
         if queries[number]?.translation == nil { queries[number]?.translation = payload }
     }
@@ -125,8 +125,8 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// If a query reads no messages, its progress is estimated from the elapsed time. The estimate reaches 50 % after
-    /// this many milliseconds.
+    /// Progress is normally the share of messages read. For a query that has no messages to read, it is estimated from
+    /// the elapsed time instead. The estimate reaches about 50 % after `halfTime` milliseconds.
     private static let halfTime: Int64 = 10_000
 
     /// Returns the progress as the percentage of messages read. The value is capped at 99, because a join may read

@@ -11,16 +11,16 @@ import Model
 /// - the topics: their count, then the name, the number of partitions and the partitions of each topic. A partition
 ///   consists of an index into the list of origins, the topic's generation, and an offset.
 ///
-/// An id is at most ``textLimit`` bytes long. If the id would be longer, topics without recent messages are omitted.
-/// When a client resumes, it reads each omitted topic starting ``margin`` before the time in the id. The client may
-/// therefore receive some messages twice.
+/// An id is at most ``textLimit`` bytes long. If the id would be longer, topics without recent messages are omitted. An
+/// omitted topic has no offsets to resume from, so it resumes from a point in time: the id's time minus ``margin``. The
+/// client may therefore receive some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
     /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// A safety margin for topics that are omitted from an event id: 60 s. A client that resumes reads these topics
-    /// starting this long before the time in the id.
+    /// How far back a resuming client goes in the topics that are omitted from its event id: 60 s. If the id's time is
+    /// 12:00:00, those topics are read from 11:59:00.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an event id before base64url encoding, in bytes. The id's header is not counted.

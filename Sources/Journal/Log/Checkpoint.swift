@@ -1,6 +1,7 @@
 import Model
 
-/// A snapshot of the state that the log could no longer rebuild from its segments after deleting the old ones.
+/// A snapshot of the log's state. The log normally rebuilds this state from its segments, but needs the snapshot once
+/// old segments have been deleted.
 struct Checkpoint: Sendable {
     var registry = Registry()
     var vector = VersionVector()

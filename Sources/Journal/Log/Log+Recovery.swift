@@ -6,8 +6,8 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to the messages within the duplicate
-    ///   window. The window ends at the newest message, ignoring messages with a time later than `now`. Pass nil to
+    /// - Parameter now: the current time. If it is given, ``Recovered/recent`` omits messages that are older than the
+    ///   duplicate window. Their age is measured from the newest message whose time is at or before `now`. Pass nil to
     ///   keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil

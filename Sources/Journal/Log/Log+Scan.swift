@@ -3,8 +3,7 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// The position of the last record that the scan has read in each slot, indexed by slot. A slot is a hash bucket of
-    /// topics.
+    /// For each slot (a hash bucket of topics), the journal position that the scan has reached.
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?
@@ -23,7 +22,8 @@ extension Log {
         }
     }
 
-    /// Like ``scan(_:)``, but reads from `buffer` instead of the disk. The returned chunk ends where the buffer ends.
+    /// Like ``scan(_:)``, but reads from `buffer` instead of the disk, and stops where the buffer ends. If the buffer
+    /// lacks the first bytes that the scan needs, returns a ticket for reading them from disk.
     package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
         var ticket: ScanTicket?
         var hasStarted = false
@@ -143,8 +143,8 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // A record depends on earlier system records (changes to topics and members). The receiving node rejects
-            // the record unless it has those system records or knows that they no longer exist. So first report any
+            // The chunk is sent to another node. That node accepts a record only if it has the system records (changes
+            // to topics and members) that came before it, or knows that they no longer exist. So first report any
             // missing ones as absent.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)

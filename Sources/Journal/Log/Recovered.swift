@@ -6,7 +6,8 @@ package struct Recovered: Sendable {
     package var lastSequence: UInt64 = 0
     package var vector = VersionVector()
     package var registry = Registry()
-    /// The last offset of every partition, by topic. Partitions from before a topic was deleted are left out.
+    /// The last offset of every partition, by topic. If a topic was deleted and created again, only its new partitions
+    /// are included.
     package var heads: [TopicName: Cursor] = [:]
     /// The time of each node's newest record.
     package var lastTimes: [NodeID: HybridTime] = [:]

@@ -11,8 +11,8 @@ struct MessageIDCache {
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// Set if a client published the message through another process, then repeated the publish here, and this node
-        /// stored the repeat too. The value is the local sequence number of the repeat.
+        /// The local sequence number of this node's own copy of the message, or nil if there is none. This node may
+        /// store such a copy when a client publishes through another process and then retries here.
         var duplicate: UInt64?
     }
 
@@ -61,8 +61,8 @@ struct MessageIDCache {
     /// Adds a message, unless it is already older than the duplicate window.
     ///
     /// - Parameters:
-    /// - written: when the message was written, by this node's clock.
-    /// - arrival: when it arrived, by this node's clock. Must not decrease from call to call.
+    ///   - written: when the message was written, by this node's clock.
+    ///   - arrival: when it arrived, by this node's clock. Must not decrease from call to call.
     mutating func insert(_ key: RepeatKey, _ receipt: Receipt, written: HybridTime, arrival: HybridTime) {
         if written < arrival, !written.isWithin(settings.window, of: arrival) { return }
         messages[key] = Known(receipt: receipt, arrival: arrival)

@@ -23,8 +23,8 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// For a deletion, the value that the row had before. Nil for other changes, and nil if the row changed after
-        /// the caller read that value.
+        /// For a deletion, the row's last value, which the caller read beforehand and put in the draft. Nil if the row
+        /// has changed since that read, and nil for changes other than a deletion.
         var formerPayload: [UInt8]?
     }
 
@@ -67,7 +67,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || excess <= 0 { return true }
-        // It must always be possible to restrict a public row to a few readers.
+        // Always allow restricting a public row to a few readers, even though storing their names can make it count as
+        // one more row.
         if let known, known.readers == nil, growth == 1 { return true }
         let used = reserveUse[draft.publisher, default: 0]
         return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)

@@ -135,9 +135,9 @@ package struct Sequencer: Sendable {
         // A duplicate can have a very different timestamp if one node's clock is wrong. So also search by arrival time.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original message has a timestamp in the future. If the draft were stored as its duplicate, it would
-            // inherit that timestamp, and this node's clock would jump forward to it after a restart. So if the draft
-            // must be stored, treat it as a new message.
+            // The original message has a timestamp in the future. A stored duplicate would inherit that timestamp, and
+            // after a restart this node's clock would jump forward to it. So if the draft must be stored even as a
+            // duplicate (`needsOwnRecord`), treat it as a new message instead.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -283,8 +283,8 @@ package struct Sequencer: Sendable {
 
     /// Sequences a peer's record if it is the next one in its journal.
     ///
-    /// A snapshot of the registry contains system records that have no position. Such a record is merged into the
-    /// registry according to its time and origin.
+    /// The system records in a peer's registry snapshot are an exception, because they have no journal position. They
+    /// are merged into the registry, and their time and origin decide which change wins.
     ///
     /// - Parameter isSyncDeferred: true if no publisher is waiting for the record to be synced.
     package mutating func admit(
@@ -294,9 +294,9 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen the record before. But the log may have been found damaged at startup, and a peer may
-            // be resending the record as a repair. So if the record is a table row, merge it again: the row's next
-            // version must be based on it.
+            // This node has seen the record before. But if its copy on disk was damaged at startup, the record is
+            // missing from `rows`, and a peer may now be resending it as a repair. So if it is a table row, merge it
+            // again: the row's next version must be based on it.
             _ = mergeRow(record)
             return .known
         }

@@ -36,8 +36,9 @@ package struct SequencerStart: Sendable {
     ///
     /// The estimate is the message's timestamp, with two corrections:
     ///
-    /// - A timestamp from before this process started is raised to the start time. The message's real age is unknown
-    ///   until the peers report their clocks.
+    /// - A timestamp from before this process started is raised to the start time, so that the id does not expire too
+    ///   early. The timestamp may come from a peer's clock, so the message's real age is unknown until the peers report
+    ///   their clocks.
     /// - No estimate may be later than that of the next message, so it is lowered if necessary. This corrects
     ///   timestamps that are wrongly in the future.
     var arrivals: [HybridTime] {
@@ -82,9 +83,9 @@ package struct SequencerSettings: Sendable {
     /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`.
     /// A row with a long key or many readers counts as several rows: see ``RowSize``.
     ///
-    /// One user who fills the tables must not block all other users. So there is a reserve of 25% above the limit, and
-    /// each user can add rows to it up to 5% of the limit. With the default of 1,000,000 rows, that is 250,000 extra
-    /// rows in total, and 50,000 per user.
+    /// One user who fills the tables must not block all other users. So after the limit is reached, each user can still
+    /// add up to 5% of the limit, and all users together up to 25%. With the default of 1,000,000 rows, that is 250,000
+    /// extra rows in total, and 50,000 per user.
     package var rows = 1_000_000
 
     package init() {}

@@ -12,9 +12,9 @@ package struct Principal: Equatable, Sendable {
     /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
     /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Additional rights for protocols that have their own access rules and check each command themselves. Each right
-    /// applies to a stream only if the stream's permission mask gives that right to guests. The rights do not apply to
-    /// system topics, tables or requests to responders.
+    /// Additional rights for clients of a protocol that checks each command against its own access rules. On a stream,
+    /// such a client can use one of these rights only if the stream's permission mask also gives it to guests. The
+    /// rights do not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -29,7 +29,7 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether the user's name comes from another application, which is the case if the principal has
+    /// Whether the user's name comes from another application. This is true for every principal with
     /// ``delegatedRights``. Such a user does not get the rights of the Roost user with the same name.
     package var isForeign: Bool { !delegatedRights.isEmpty }
 

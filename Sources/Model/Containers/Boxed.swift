@@ -6,8 +6,8 @@
 package struct Boxed<Value> {
     @usableFromInline
     final class Storage {
-        // The runtime check for exclusive access is not needed. The value is written only when it has a single owner,
-        // and the compiler already checks the accesses to that owner.
+        // The runtime check for exclusive access is not needed. The value is written only while a single `Boxed` refers
+        // to this storage, and the compiler already checks the accesses to that `Boxed`.
         @usableFromInline @exclusivity(unchecked) var value: Value
 
         @inlinable init(_ value: Value) { self.value = value }

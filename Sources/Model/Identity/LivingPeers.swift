@@ -21,11 +21,11 @@ package struct EndedRuns: Equatable, Sendable {
     /// For each node, the epoch of its newest fully replicated run (one lifetime of the node's process). Every cluster
     /// member has all records of that run and of the node's earlier runs.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but ignores unreachable members. For each node, the value is an epoch (a run of the node's
-    /// process). This node and all reachable members have the same records from that epoch and from earlier epochs.
+    /// Like ``complete``, but a run already counts as replicated when this node and all reachable members have the same
+    /// records from it. Unreachable members are ignored.
     package var reachableComplete: [NodeID: Epoch]
-    /// A local sequence number. An event loop must deliver all records up to this number before it uses `complete` or
-    /// `reachableComplete`.
+    /// The local sequence number by which this node had received the records of the listed runs. An event loop must
+    /// deliver all records up to this number before it uses `complete` or `reachableComplete`.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {

@@ -25,15 +25,16 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case member = 0
         /// The user is typing.
         case typing = 1
-        /// The connection answers requests in the topic. Only the nodes use the entry's `state`.
+        /// The connection answers requests in the topic. The entry's `state` is for routing, not for clients.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. Only the nodes use the entry's `state`.
+        /// The connection is a member of one of the topic's queue groups. The entry's `state` is for routing, not for
+        /// clients.
         case groupMember = 3
         /// The entry holds one event loop's subscriber count for the topic. In its key, `connection` identifies the
         /// event loop.
         case subscribers = 4
-        /// The connection's durable consumer (stored session) belongs to a consumer group. Only the nodes use the
-        /// entry's `state`.
+        /// The connection's durable consumer (stored session) belongs to a consumer group. The entry's `state` is for
+        /// routing, not for clients.
         case sharingConsumer = 20
 
         /// The first version of the node-to-node protocol that supports this kind of presence.

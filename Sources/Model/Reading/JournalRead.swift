@@ -45,15 +45,15 @@ package struct JournalChunk: Sendable {
     package var items: [Item]
     /// The local sequence number at which the next read must start.
     package var next: UInt64
-    /// Whether the read reached the end of the log.
+    /// Whether the read reached the end of the log, or of the requested range.
     package var isAtEnd: Bool
     /// Whether the peer needs a snapshot of the cluster's metadata (the registry) before it receives `items`. This is
     /// the case if some metadata records no longer exist in the log.
     package var needsSnapshot: Bool
     /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool
-    /// Whether the chunk omits superseded records, such as old versions of a row. If so, the peer's state is incomplete
-    /// until it has received the rest of the log.
+    /// Whether the chunk omits records that are no longer retained, such as old versions of a row. The row's newer
+    /// version may be in a later chunk, so the peer's state is incomplete until it has received the rest of the log.
     package var omitsRecords: Bool
 
     package init(

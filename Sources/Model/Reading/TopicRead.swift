@@ -14,9 +14,9 @@ package struct TopicRead: Sendable {
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. For
-    /// example, a consumer delivers a message on one node and then moves to this node. To deliver the message again, it
-    /// must fetch it from the same partition, even if it counts as a duplicate here.
+    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. A
+    /// consumer needs this if it delivered a message on another node and then moved here. To redeliver, it must fetch
+    /// the very same copy, even if this node normally hides that copy as a duplicate.
     package let partition: Partition?
     /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
     /// topic, including old ones, with the last offset that the reader's event loop has seen.

@@ -2,8 +2,8 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
-    /// The record's number in its journal, starting at 1. A journal is the sequence of records from one writer in one
-    /// ``Slot``. The position is 0 for messages of memory topics and for records from a snapshot.
+    /// The record's number in its journal, starting at 1. A journal is the sequence of all records with the same
+    /// ``origin`` and ``slot``. The position is 0 for messages of memory topics and for records from a snapshot.
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
@@ -13,9 +13,9 @@ package final class Record: Sendable {
     package let body: Body
     /// The message; nil for other records.
     package let message: Message?
-    /// The memory that a message's payload and headers use, in bytes. For a table row, the count also includes the
-    /// lists of readers and ``Message/formerPayload``. For a topic's creation, it is the memory of the topic's groups.
-    /// It is 0 for other records.
+    /// The memory that a message's payload and headers use, in bytes. For a table row, the count also includes
+    /// ``Message/formerPayload`` and the row's access lists. For a topic's creation, it is the memory of the topic's
+    /// groups. It is 0 for other records.
     package let payloadCount: Int
 
     /// The content of a record. The rare cases are indirect, so that the record of a message is small.

@@ -10,10 +10,10 @@ package struct Sequenced: Sendable {
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
-    /// Whether the same message was published twice, and this one arrived second but has the earlier timestamp.
-    /// Subscribers skip such a message, and queue groups receive it.
+    /// Whether this is a duplicate that arrived after the other copy of the message, but has the earlier timestamp.
+    /// Ordinary subscribers skip it like any duplicate, but queue groups do not.
     ///
-    /// Duplicates can reach different nodes in different orders. Groups always use the duplicate with the earliest
+    /// Duplicates can reach different nodes in different orders. Queue groups always use the copy with the earliest
     /// timestamp, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
     /// Whether the record is only a placeholder for lost messages of a memory topic. Its offset is that of the last
@@ -38,9 +38,9 @@ package struct Sequenced: Sendable {
     }
 
     /// - Parameters:
-    /// - transition: how the record changed a topic's definition; nil if it did not.
-    /// - replacedReaders: the users who could read the row on this node before this record replaced it. If nil, the
-    ///   message's `row.former` is used instead.
+    ///   - transition: how the record changed a topic's definition; nil if it did not.
+    ///   - replacedReaders: the users who could read the row on this node before this record replaced it. If nil, the
+    ///     message's `row.former` is used instead.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
         isEarlierCopy: Bool = false, isLost: Bool = false, isSyncDeferred: Bool = false,
@@ -85,9 +85,9 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node writes the message even if it is a duplicate of one that another origin (writing process)
-    /// wrote. The acknowledgement level `replicated` needs this, because a node can count replicas only for records
-    /// that it wrote itself.
+    /// Whether this node must write the message even if a peer, or this node before a restart, has already written it.
+    /// The acknowledgement level `replicated` needs this, because a node can count replicas only for records that it
+    /// wrote itself.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool

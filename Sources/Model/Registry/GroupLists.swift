@@ -3,12 +3,13 @@
 /// Every topic stores the groups of its creator, and every record from a peer or a file has its own copy of them.
 /// Without sharing, a user with many groups could fill the memory by creating topics.
 struct GroupLists: Equatable, Sendable {
-    /// The maximum number of remembered lists. At the limit, all are forgotten; their topics still share them.
+    /// The maximum number of remembered lists. At the limit, `lists` is emptied. Topics that already share a list keep
+    /// sharing it.
     private static let limit = 1_024
 
     private var lists: Set<[String]> = []
 
-    /// Returns an equal change that uses a shared list.
+    /// Returns `change` with its list of groups replaced by the shared copy of that list.
     mutating func sharingGroups(of change: TopicChange) -> TopicChange {
         guard
             case .created(let name, let number, let kind, let durability, let owner, let groups, let settings) = change
@@ -18,7 +19,7 @@ struct GroupLists: Equatable, Sendable {
             settings: settings)
     }
 
-    /// Returns an equal entry that uses shared lists.
+    /// Returns `entry` with each list of groups replaced by the shared copy of that list.
     mutating func sharingGroups(of entry: TopicEntry) -> TopicEntry {
         guard entry.live?.groups.isEmpty == false else { return entry }
         var generations = entry.generations

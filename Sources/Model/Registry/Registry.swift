@@ -61,8 +61,8 @@ package struct Registry: Equatable, Sendable {
         return transition(of: entry.name) { $0.merge(shared) }
     }
 
-    /// If this registry holds a definition that equals `definition`, replaces it with `definition`. Registries then
-    /// share one object, which saves memory.
+    /// Saves memory by letting several registries share one object: if this registry has its own copy of `definition`,
+    /// it releases the copy and keeps `definition` instead.
     package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
@@ -162,7 +162,8 @@ extension Registry {
         entries[name]?.ended ?? forgotten?.ended(TopicFingerprint(name)) ?? 0
     }
 
-    /// The entry of a topic name. If the name was forgotten, the entry contains only the last deleted generation.
+    /// The entry of a topic name. A purge drops the entries of deleted topics. For such a topic, this returns a new
+    /// entry that holds only the number of the last deleted generation.
     package func entry(_ name: TopicName) -> TopicEntry? {
         if let entry = entries[name] { return entry }
         guard let ended = forgotten?.ended(TopicFingerprint(name)), ended > 0 else { return nil }

@@ -10,7 +10,7 @@ package struct TopicEntry: Equatable, Sendable {
 
     /// Both cases have the size of a single pointer.
     private enum Storage: Equatable {
-        /// The usual case: the topic has not changed since its creation, and no earlier generation still exists. The
+        /// The usual case: the topic has not changed since its creation, and all earlier generations are deleted. The
         /// whole entry can then be derived from the definition.
         case unchanged(TopicDefinition)
         indirect case general(TopicName, ended: UInt32, [Generation], live: TopicDefinition?)

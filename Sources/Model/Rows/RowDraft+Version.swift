@@ -10,12 +10,13 @@ package enum RowRefusal: Error, Equatable, Sendable {
 
 extension RowDraft {
     /// Checks the publisher's rights, and returns the row's next version. `known` is the row's newest version so far.
+    /// `isEnd` is true if the write deletes the row.
     package func version(after known: RowHead?, isEnd: Bool) -> Result<RowVersion, RowRefusal> {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // The row exists, but the publisher may not read it. A publisher who may create rows gets a refused update,
-        // which reveals that the key is taken. Any other publisher gets a refused creation, just as for an unused key.
+        // Refuse to overwrite a row that the publisher may not read. The error reveals that the key is taken
+        // (`.update`) only if the publisher may create rows. Others get `.create`, just as for an unused key.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
         // The table's owner can delete any row, even without the right to read it. Otherwise, any user could block a

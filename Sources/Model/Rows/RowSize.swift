@@ -35,15 +35,15 @@ extension RowVersion {
     }
 }
 
-/// Measures rows for a node's row limit.
+/// Weighs rows for a node's limit on the number of rows. A row with a long key or many readers counts as several rows.
 package enum RowSize {
-    /// A row counts as one more row for each this many bytes of its key and names.
+    /// The bytes of memory, used by a row's key and reader names, that add 1 to the row's weight.
     private static let bytesPerRow = 256
 
-    /// How many rows a row counts as; at least 1.
+    /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The next write copies the readers to the former readers. The result already includes this copy. So the weight
-    /// does not rise when a write deletes the row, removes readers or changes only the value.
+    /// The row's next write will add `readers` to `former`. The weight includes that extra memory in advance. So the
+    /// weight does not rise when a write deletes the row, removes readers or changes only the value.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

@@ -4,8 +4,8 @@ package struct RowVersion: Equatable, Sendable {
     /// The row's revision number. A new row has revision 1. Each write adds 1 to the row's highest revision known to
     /// the publishing node. A write that removes readers adds more: see ``RevisionStep``.
     ///
-    /// A write gets revision 0 if another origin (writing process) has already stored the same write. This keeps the
-    /// duplicate from replacing the original.
+    /// A write gets revision 0 if it duplicates one that was made by a peer, or by this node before a restart. This
+    /// keeps the duplicate from replacing the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -94,13 +94,12 @@ package struct RowDraft: Sendable {
     }
 
     package let readers: Readers
-    /// The publisher. A publisher may change a row only if they may read it. nil skips this check, for example for an
-    /// admin.
+    /// The publisher's rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
     /// The publisher, who may change only the rows that they can read. If the value is nil, as it is for an admin, read
     /// access is not checked.
     package let writer: Principal?
-    /// The row's value just before it is deleted. Set only for a deletion, so that subscribers receive this last value.
+    /// The name of the table's owner; empty if the table has none.
     package let owner: String
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?

@@ -22,8 +22,8 @@ package struct Calendar: Sendable {
     }
 
     /// - Parameters:
-    /// - system: the system's clock. It is trusted at the start.
-    /// - steady: a monotonic clock that continues while the machine sleeps.
+    ///   - system: the system's clock. It is trusted at the start.
+    ///   - steady: a monotonic clock that continues while the machine sleeps.
     package init(system: WallTime, at steady: MonotonicTime, adoptionDelay: Duration = Calendar.adoptionDelay) {
         self.adoptionDelay = adoptionDelay
         offset = Self.offset(of: system, at: steady)

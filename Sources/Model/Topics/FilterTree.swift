@@ -3,9 +3,9 @@
 /// A filter without wildcards needs one dictionary lookup. Filters with wildcards are stored in a trie, keyed by topic
 /// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters.
 ///
-/// At each tree node, a search follows two children: one for the name's next level and one for `+`. So it visits one
-/// path for each arrangement of wildcards in use: `a/+/c` and `+/b/c` are two paths. The caller must limit how many
-/// different arrangements a client can add.
+/// At each tree node, a search follows two children: one for the name's next level and one for `+`. So each distinct
+/// placement of wildcards can add a path to the search: with the filters `a/+/c` and `+/b/c`, a search for `a/b/c`
+/// follows two paths. The caller must limit how many distinct placements a client can add.
 package struct FilterTree<Value> {
     /// How many filters a tree node holds before it splits.
     static var bucketSize: Int { 16 }

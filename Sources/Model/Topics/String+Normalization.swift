@@ -22,7 +22,8 @@ extension String {
         guard count != otherCount else { return self < other }
         let longer = count > otherCount ? utf8 : other.utf8
         let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // Bytes below 0xCC cannot start a combining mark: the lowest mark, U+0300, starts with 0xCC.
+        // `<` is safe unless the longer text continues with a combining mark. In UTF-8, every mark starts with a byte
+        // of at least 0xCC (the lowest mark is U+0300).
         guard next >= 0xCC else { return self < other }
         // Append a NUL to both texts, so that neither is a prefix of the other.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")

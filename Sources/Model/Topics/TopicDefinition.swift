@@ -71,8 +71,8 @@ package final class TopicDefinition: Equatable, Sendable {
 
     /// Whether this topic is the dead-letter topic of `source`.
     ///
-    /// The name alone is not enough. If `source` was deleted and created again, this topic may still hold the dead
-    /// letters of the deleted topic. In that case, this topic has a lower generation than `source`.
+    /// A dead-letter topic is created with at least its source's generation. So one with the right name but a lower
+    /// generation is a leftover: it holds the dead letters of an earlier, deleted topic with the source's name.
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && generation >= source.generation
     }
@@ -104,8 +104,9 @@ package struct Retention: Equatable, Sendable {
     package static let unlimited = Retention()
 }
 
-/// A topic's permissions, in Daptin's format. Bits 0–6 apply to guests, 7–13 to the owner and 14–20 to the group. From
-/// lowest to highest, the seven bits mean Peek, Read, Create, Update, Delete, Execute, Refer.
+/// A topic's permissions, in the format of Daptin (a backend server whose WebSocket protocol Roost supports). Bits 0–6
+/// apply to guests, 7–13 to the owner and 14–20 to the group. From lowest to highest, the seven bits mean Peek, Read,
+/// Create, Update, Delete, Execute, Refer.
 package struct PermissionMask: Equatable, Sendable {
     package let rawValue: UInt32
 
@@ -145,6 +146,6 @@ package struct PermissionMask: Equatable, Sendable {
         guest: [.peek, .read, .create, .update, .execute], owner: .all,
         group: [.peek, .read, .create, .update, .execute])
 
-    /// Daptin's default: only the owner has rights.
+    /// Only the owner has rights.
     package static let ownerOnly = PermissionMask(guest: [], owner: .all, group: [])
 }

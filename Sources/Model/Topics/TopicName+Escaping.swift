@@ -14,7 +14,8 @@ extension TopicName {
             return
         }
         let whole = Array(name.utf8)
-        // Escape only the first 256 code points. Escaping never shortens text, so the rest would be cut off anyway.
+        // Look only at the first 256 code points. They already exceed the maximum length, and escaping never shortens
+        // text, so the rest would be cut off anyway.
         let starts = whole.indices.lazy.filter { !UTF8.isContinuation(whole[$0]) }
         var rest = whole[..<(starts.dropFirst(Self.maximumLength + 1).first ?? whole.count)]
         var escaped: [UInt8] = []

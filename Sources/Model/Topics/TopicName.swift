@@ -153,8 +153,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     /// Returns a filter that matches at least the same names, and whose wildcards are all near its start.
     ///
-    /// The first `count` levels are kept, and so are all levels before the first wildcard. If two or more levels
-    /// remain, `#` replaces them. For example, with a count of 2, `a/+/c/+` becomes `a/+/#`.
+    /// The first `count` levels are kept, and so are all levels before the first wildcard. If two or more levels follow
+    /// the kept ones, a single `#` replaces them. For example, with a count of 2, `a/+/c/+` becomes `a/+/#`.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)

@@ -54,8 +54,8 @@ package enum Delivery: Sendable {
 package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// The subscriber's cursor for a table is replaced with these offsets. The cursor can move back after a reconnect,
-    /// because the new node may still lack some row versions. That node sends the missing versions once it has them.
+    /// The subscriber's cursor for a table is replaced with these offsets. They can be lower than before, if the client
+    /// has reconnected to a node that still lacks some row versions. That node sends those versions once it has them.
     case replaced(topic: String, Offsets)
     /// These partitions are removed from the cursor.
     case removed(topic: String, partitions: [String])

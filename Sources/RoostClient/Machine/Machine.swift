@@ -73,7 +73,8 @@ package struct Machine {
         case connectTimeout, checkHeartbeat, connect, renewToken, discoverNodes, checkTimeouts
     }
 
-    /// The maximum delay before the first attempt to reconnect. This maximum doubles after each failed attempt.
+    /// The first attempt to reconnect waits a random time between zero and this delay. The range doubles after each
+    /// failed attempt.
     private static let baseReconnectDelay = Duration.milliseconds(200)
     /// The upper limit of the reconnect delay. It also limits a delay that a node requests.
     private static let maxReconnectDelay = Duration.seconds(15)

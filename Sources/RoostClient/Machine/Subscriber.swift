@@ -136,8 +136,8 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // The application may have stopped an earlier subscriber and passed its cursor to this one as `since`. If that
-        // cursor has reached any duplicate of this message, the application has already received the message.
+        // The application may have stopped an earlier subscriber and passed its cursor to this one as `since`. If
+        // `since` is at or past a copy of this message, the application already got it from the earlier subscriber.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset

@@ -448,7 +448,7 @@ struct Subscriptions {
                     continue
                 }
                 // The response has one cursor for all subscribers, so its offsets may be wrong for this subscriber.
-                // Apply only the entries that mark a partition as fully read, because they are valid for every
+                // Apply only the special offset `Offsets.complete` ("partition fully read"), which is valid for every
                 // subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
@@ -588,8 +588,9 @@ struct Subscriptions {
         }
     }
 
-    /// Handles `CURSOR_TOO_OLD`. The error message lists partitions. This method removes each of them from the
-    /// subscribers' cursors and reports a gap for it. Returns whether any partition was removed.
+    /// Handles `CURSOR_TOO_OLD`. The error message lists old partitions that the node no longer knows. This method
+    /// removes each of them from the subscribers' cursors and reports a gap for it. Returns whether any partition was
+    /// removed.
     private mutating func dropExpiredOffsets(_ topic: String, _ error: RoostError, _ context: inout MachineContext)
         -> Bool
     {

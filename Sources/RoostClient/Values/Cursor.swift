@@ -50,7 +50,7 @@ public struct Start: Sendable, Equatable {
     /// Starts with the oldest stored message.
     public static let beginning = Start("beginning")
 
-    /// Starts with this many of the newest messages.
+    /// Starts with the last `count` messages.
     public static func last(_ count: Int) -> Start { Start(["last": JSONValue(integerLiteral: Int64(count))]) }
 
     /// Starts with the first message at or after this time.
@@ -64,8 +64,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. A node starts a new partition of a topic after each
-    /// restart, and this offset also marks all of that node's older partitions as fully read.
+    /// A special offset that marks a partition as fully read. It also covers the older partitions that the same node
+    /// wrote for the topic. (A node starts a new partition after each restart.)
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -85,9 +85,9 @@ extension Offsets {
         }
     }
 
-    /// Whether marking the partition `last` as fully read also marks `partition` as fully read. This is the case if the
-    /// same node wrote both partitions, and `partition` is not newer than `last`. The result is false if the topic was
-    /// deleted and created again after one partition was written and before the other.
+    /// Whether marking the partition `last` as fully read also marks `partition` as fully read. This is the case if
+    /// both have the same node and the same topic generation, and `partition` is not newer than `last`. (A topic gets a
+    /// new generation when it is deleted and created again.)
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),

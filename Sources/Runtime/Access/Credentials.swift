@@ -5,9 +5,9 @@ import Model
 package struct Credentials: Sendable, Equatable {
     /// The token from `Authorization: Bearer` or `?token=`.
     package var token: String?
-    /// The `Origin` header: the origin of the web page that makes the request.
+    /// The token from the cookie. Browsers send the cookie even if a page of another website makes the request.
     package var cookie: String?
-    /// The `Origin` header: the page that makes the request.
+    /// The `Origin` header: the origin of the web page that makes the request.
     package var origin: String?
     /// The `Host` header.
     package var host: String?

@@ -14,8 +14,8 @@ package struct LoginThrottle: Sendable {
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// A failure count is kept for at least this long after the last failure. It may be dropped sooner if the number of
-    /// counters reaches `capacity`.
+    /// A failure counter is kept for at least this long after its last failure, unless `capacity` forces old counters
+    /// out sooner.
     package static let failureLifetime: Duration = .seconds(900)
     /// The maximum number of failure counters in `recent`. When the limit is reached, the counters in `older` are
     /// dropped, and those in `recent` move to `older`.

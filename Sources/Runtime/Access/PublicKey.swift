@@ -4,7 +4,8 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// The kind of key, named by its ``TokenAlgorithm/family``. For example, every RSA key has `rs256`.
+    /// The kind of key, given as one algorithm that stands for its whole ``TokenAlgorithm/family``. For example, the
+    /// value is `rs256` for every RSA key, whichever RSA algorithm a token uses.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 

@@ -27,8 +27,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// The algorithm that stands for this algorithm's kind of key: HS256 for all HMAC algorithms, and RS256 for all RSA
-    /// algorithms. For any other algorithm, the result is the algorithm itself.
+    /// One representative for all algorithms that use the same kind of key: HS256 for the HMAC algorithms, and RS256
+    /// for the RSA algorithms. For any other algorithm, the result is the algorithm itself.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256

@@ -11,7 +11,7 @@ package struct TokenVerifier: Sendable {
     package static let maximumBytes = 16_384
 
     private let keys: [TokenKey]
-    /// The role of tokens without the claim `roles`.
+    /// The role that a token gets if it has no `roles` claim.
     let defaultRole: String
 
     package init(keys: [TokenKey], defaultRole: String = TokenVerifier.defaultRole) {

@@ -43,8 +43,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions give no access to them. An app
-    /// with an empty topic prefix is skipped, because it shares its topics with other clients.
+    /// Reserves the topics of Pusher apps, so that the options of a Centrifugo namespace cannot give clients access to
+    /// them. An app with an empty topic prefix is skipped, because it shares its topics with other clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

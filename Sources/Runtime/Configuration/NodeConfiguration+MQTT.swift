@@ -22,7 +22,7 @@ extension NodeConfiguration {
         }
 
         /// By default, MQTT listens on port 1883 on the host of `listen`. If `tlsListen` is set, MQTT with TLS also
-        /// listens on port 8883 on that host.
+        /// listens on port 8883 on the host of `tlsListen`.
         init(_ reader: SettingReader, listen: HostPort, tlsListen: HostPort?) throws(ConfigurationError) {
             let defaults: [(SettingKey, String?, UInt16)] = [
                 (.mqttListen, listen.host, 1883), (.mqttTLSListen, tlsListen?.host, 8883),

@@ -48,7 +48,7 @@ extension NodeConfiguration {
         if !isInsecureAllowed { try requireProtection() }
     }
 
-    /// The maximum number of cluster keys. Three allows for the current key, the previous key and the next key.
+    /// The maximum number of cluster keys: the current key, the previous key and the next key.
     package static let maximumClusterKeys = 3
 
     /// Throws if other machines could reach an unprotected address. Client addresses need authentication, and the

@@ -17,7 +17,7 @@ package struct NodeConfiguration: Sendable {
     package var tlsKeyFile: String?
     /// The CA certificates that sign the clients' certificates.
     package var tlsClientCAFile: String?
-    /// Whether clients need a certificate; default none.
+    /// Whether clients need a certificate; by default, they do not.
     package var tlsClientAuth: SecuritySettings.ClientAuthentication
     /// The minimum TLS version; default 1.2.
     package var tlsMinVersion: SecuritySettings.MinimumVersion

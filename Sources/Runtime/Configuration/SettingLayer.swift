@@ -100,7 +100,7 @@ package struct SettingLayer: Sendable {
     }
 
     /// Reads a section of named entries, such as the Pusher apps. Nested keys are joined with a dot, as in
-    /// `outer.inner`. `lists` names the settings that are lists. The items of each list are joined with commas into one
+    /// `outer.inner`. The settings named in `lists` can have several items, which are joined with commas into one
     /// string.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []

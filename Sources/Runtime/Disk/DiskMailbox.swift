@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// For an urgent element, this method always calls ``wake()`` itself. ``enqueue(_:_:)`` may already have told
-    /// another thread to wake the consumer, but that thread may not have done so yet.
+    /// This method calls ``wake()`` even if another urgent element is already queued. That element may come from
+    /// ``enqueue(_:_:)``, whose caller may not have called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -70,9 +70,10 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// Never wakes the consumer. The consumer gets the element when it next wakes up, either for an urgent element
         /// or at its deadline.
         case sometime
-        /// Wakes the consumer, unless the consumer is about to wake up anyway.
+        /// Wakes the consumer by default. A consumer that is about to wake up anyway can prevent this by passing a
+        /// higher threshold to ``drain(until:wakingAbove:)``.
         case soon
-        /// Wakes the consumer in more cases than ``soon``: even if the consumer waits with `wakingAbove: .soon`.
+        /// Wakes the consumer if its threshold is ``sometime`` or ``soon``.
         case sooner
         /// Always wakes the consumer.
         case now

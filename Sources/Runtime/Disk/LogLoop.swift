@@ -17,7 +17,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The local sequence number of the newest record that is written and has a publisher waiting for its sync.
+    /// The local sequence number of the newest written record whose publisher asked to wait for the sync.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -32,11 +32,11 @@ struct LogLoop: ~Copyable {
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
     /// When to write the next batch of non-urgent records. A record is non-urgent if no publisher waits for its sync.
-    /// The value is `.distantFuture` while no non-urgent records arrive.
+    /// The value returns to `.distantFuture` when such records stop arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
-    /// The longest time that the log thread sleeps. Some commands do not wake the thread, so they may wait this long.
-    /// See ``LogThread/enqueue(_:bytes:)``.
+    /// The longest time that the log thread sleeps. This is also the longest wait for a command that does not wake the
+    /// thread. See ``LogThread/enqueue(_:bytes:)``.
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
@@ -149,8 +149,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // The records of this batch may already have waited up to `writeDelay` before they were written. In that case,
-        // shorten the sync delay by `writeDelay`.
+        // If `nextWriteAt` has passed, the records may already have waited in the queue for up to `writeDelay`.
+        // Subtract that wait, because `syncDelay` counts from a record's arrival.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))

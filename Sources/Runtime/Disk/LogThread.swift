@@ -44,19 +44,19 @@ package final class LogThread: Sendable {
         /// record would cost more than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
         /// The longest time between the arrival of a record and its sync. Default 50 ms. The sync is delayed only if no
-        /// publisher is waiting for it, as with messages published with `accepted`. A separate sync for each such
-        /// message would cost more than all other work together.
+        /// publisher is waiting for it, for example at the acknowledgement level `accepted`. A separate sync for each
+        /// such message would cost more than all other work together.
         package var syncDelay: Duration = .milliseconds(50)
-        /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout for publishing
-        /// with `stored`. Default 3 s.
+        /// How long a sync may take before the node refuses publishes. Must be shorter than the time that a publisher
+        /// waits for the acknowledgement `stored`. Default 3 s.
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
         /// The read rate of the scrub, in bytes per second. The scrub is a background check that reads closed segments
         /// to find disk damage. 0 disables it. Default 4 MiB.
         package var scrubRate = 4 << 20
-        /// How often, at most, the background check for disk damage (the scrub) starts a new pass over the log. Default
-        /// 1 h.
+        /// The minimum time between the starts of two scrubs. A scrub checks the whole log for disk damage in the
+        /// background. Default 1 h.
         package var scrubInterval: Duration = .seconds(3_600)
         /// The delay between the node's start and the first background check for disk damage (the scrub). Default 1 s.
         package var scrubDelay: Duration = .seconds(1)

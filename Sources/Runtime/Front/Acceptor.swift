@@ -32,8 +32,8 @@ final class Acceptor: ChannelInboundHandler, Sendable {
             channel.eventLoop.execute { self.admit(channel) }
         }
         // Pass the new channel directly to the end of the pipeline, to skip the handler of `ServerBootstrap`. NIO then
-        // queues a task that activates the channel if it is still open. That task runs after `admit`, because a loop
-        // runs its tasks in order.
+        // queues a task that activates the channel if it is still open. A loop runs its tasks in order, so `admit` has
+        // set up or closed the channel by then.
         context.channel._channelCore.channelRead0(data)
     }
 

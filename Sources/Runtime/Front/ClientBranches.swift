@@ -1,8 +1,8 @@
 import Broker
 import Dialects
 
-/// The branches of a client's connection, sorted by number. A branch is an additional session on the same connection,
-/// used for one subscription. See ``BranchID``.
+/// The branches of a client's connection, sorted by ``BranchID``. A branch is an additional session on the same
+/// connection, used for one subscription.
 struct ClientBranches {
     private var entries: [(branch: BranchID, connection: ConnectionID, form: BranchForm)] = []
 

@@ -20,8 +20,8 @@ class ClientConnection: ChannelInboundHandler {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Output that waits because the client is slow and the normal output queue (`outbound`) is full. The backlog is
-    /// sent after everything in `outbound`. The connection counts as congested until the whole backlog is written.
+    /// The output for a slow client that did not fit into the normal queue, `outbound`. The backlog is sent after
+    /// everything in `outbound`. The connection counts as congested until the whole backlog is written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -88,7 +88,7 @@ class ClientConnection: ChannelInboundHandler {
     }
 
     /// Sends the output that was held back while the connection opened. Call it when the broker has answered the
-    /// client's initial requests, or when the connection ends.
+    /// client's initial requests, or when the connection ends. ``DuplexConnection`` calls it at the first reply.
     func releaseOutput() {
         guard isOutputHeld else { return }
         isOutputHeld = false

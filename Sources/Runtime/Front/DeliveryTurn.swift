@@ -16,7 +16,7 @@ struct DeliveryTurn {
     private var ended = MonotonicTime.zero
 
     /// Call this before delivering a group of records (a slice). If more than `pause` has passed since the previous
-    /// slice, the timer for the time limit (`length`) restarts.
+    /// slice, a new turn begins, with the full `length` available.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

@@ -25,8 +25,8 @@ class DuplexConnection: ClientConnection {
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether the node has paused reading from this client until the control plane catches up. This happens when the
-    /// client answers other clients' requests faster than the control plane forwards the replies. See
+    /// Whether reading from this client is paused because too many replies wait to be forwarded. This happens when the
+    /// client answers other clients' requests faster than the node's control plane can forward the replies. See
     /// ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
@@ -123,9 +123,9 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// A request that does nothing but use up one unit of the main session's rate limit. Each request on one of the
-    /// connection's additional sessions (``BranchID``) also submits this request on the main session. As a result, the
-    /// main session's limit covers the whole connection.
+    /// A request that does nothing but use up one unit of the main session's rate limit. It is submitted once for each
+    /// request on one of the connection's additional sessions (``BranchID``), so that the main session's limit covers
+    /// the whole connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 

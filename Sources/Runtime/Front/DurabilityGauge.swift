@@ -26,7 +26,7 @@ package final class DurabilityGauge: Sendable {
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// wakeup request.
     ///
-    /// - Parameter begun: called only if no wakeup was requested before this call.
+    /// - Parameter begun: called if the loop starts waiting with this call, but not if it was already waiting.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

@@ -16,11 +16,11 @@ package struct FrontCounters: Equatable, Sendable {
         case silent
         /// Messages from clients.
         case messagesReceived
-        /// Frames sent to clients. They carry events, replies and notices.
+        /// Bytes received from clients, including frame headers.
         case bytesReceived
-        /// Frames sent with events, replies and notices.
+        /// Frames sent to clients. They carry events, replies and notices.
         case framesSent
-        /// How many times a message was encoded. An encoding that several receivers share counts once.
+        /// Bytes sent to clients.
         case bytesSent
         /// How many times a message was encoded. If several receivers share the encoded bytes, that counts as one time.
         case encodings

@@ -158,8 +158,8 @@ package struct MessageRate {
     /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// The client's rate in messages per second. The message count is always divided by at least one second. Otherwise,
-    /// a single message from a newly connected client could give a rate of thousands per second.
+    /// The client's rate in messages per second. A measuring time of less than one second counts as one second.
+    /// Otherwise, a single message from a newly connected client could give a rate of thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

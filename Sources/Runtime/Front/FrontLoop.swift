@@ -32,8 +32,9 @@ package final class FrontLoop {
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
     /// is not faster than separate calls.
     let sendRing: SendRing?
-    /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch.
-    /// Swift's exclusivity checks are off because every delivery accesses this property, and accesses never overlap.
+    /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch. Every
+    /// delivery accesses this property, so Swift's exclusivity checks are off to save time. That is safe because
+    /// accesses never overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
     var isFlushScheduled = false
     /// The connections that have unsent frames in their own output queues.
@@ -69,8 +70,9 @@ package final class FrontLoop {
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
-    /// The earliest time at which connections may resume processing their postponed input. NIO reads the sockets only
-    /// when no task is due, so all connections with postponed input must pause at the same time.
+    /// The earliest time at which connections may resume processing their postponed input. All connections share this
+    /// time, so that their pauses coincide. Otherwise some task could always be due, and NIO reads the sockets only
+    /// when none is.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -505,8 +507,8 @@ package final class FrontLoop {
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
         // More work is already due. Run it after a pause, so that the loop polls its sockets first. An ordinary timer
-        // would not do, because it would fire before the poll. Setting the wakeup time to zero prevents other code from
-        // starting a timer during the pause.
+        // would not do, because it would fire before the poll. `scheduleWakeUp` starts a timer only for a time before
+        // `wakeUp.at`, so zero keeps it from starting one during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -522,7 +524,7 @@ package final class FrontLoop {
 
     private func ping() {
         pingRound = (pingRound + 1) % Self.pingRounds
-        // An idle loop should not keep large messages in memory.
+        // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         bodyCache = BodyCache()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()

@@ -63,7 +63,8 @@ package struct FrontPort: Sendable {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Reports who joined, left, changed their state, or started or stopped typing, on any node.
+    /// Tells the loop about presence events from any node: joins, leaves, state changes, and the start or end of
+    /// typing.
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.

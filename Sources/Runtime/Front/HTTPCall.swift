@@ -58,7 +58,7 @@ final class HTTPCall {
         return missing == 0
     }
 
-    /// Ends the call early. Commands without a reply are refused.
+    /// Ends the call early. Each command that has not been answered yet gets a refusal as its reply.
     func end(because reason: String, at now: WallTime) {
         let hasExpired = expiry.map { $0 <= now } ?? false
         let refusal =

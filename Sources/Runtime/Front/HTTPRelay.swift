@@ -37,9 +37,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
-    /// Maximum number of unanswered requests on a connection. Further requests stay buffered. The limit is needed
-    /// because of what happens when a client closes the connection: the kernel hands over all input that the node has
-    /// not read yet, which can be thousands of requests.
+    /// Maximum number of unanswered requests on a connection. Further requests stay buffered. Without the limit,
+    /// thousands of requests could start at once: when a client closes the connection, all of its unread input arrives,
+    /// whether or not the relay asked for it.
     private static let pipelineLimit = 16
 
     private enum Stage {
@@ -355,7 +355,7 @@ extension HTTPRelay: HTTPStreamCarrier {
     func streamWantsToRead() {
         // While an upgrade is waiting, stop reading: the bytes after the upgrade request are not HTTP.
         if case .upgradeWaiting = stage { return }
-        // Process the held requests first.
+        // While the relay is paused, postpone the read until the requests in `held` have been passed on.
         if isPaused { hasPendingRead = true } else { context?.read() }
     }
 

@@ -31,8 +31,8 @@ struct PresenceInbox {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Records how many notices were sent to clients for an item. Returns true if the loop must now pause to check its
-    /// sockets.
+    /// Records how many notices were sent to clients for an item. Returns true if the loop must now start a pause to
+    /// check its sockets, and false if it can continue or is already pausing.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

@@ -19,7 +19,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     private var received = ByteBuffer()
     private var timeout: HeadTimeouts.Ticket?
     private var isDecided = false
-    /// Whether this handler has received any bytes. On a TLS connection, true means that the handshake is complete.
+    /// Whether this handler has received any bytes. On a TLS connection, bytes arrive here only after the handshake is
+    /// complete.
     private(set) var hasInput = false
     /// Whether another handler has taken over the connection.
     private var isReplaced = false

@@ -12,9 +12,9 @@ import NIOCore
 /// fail, the response is an error status instead.
 final class StreamConnection: ClientConnection {
     private let stream: any StreamDialect
-    /// The number of replies that the broker still owes for the stream's initial requests, such as its subscriptions.
+    /// The head of the HTTP response; nil once it has been written, or an error response was sent instead.
     private var head: [UInt8]?
-    /// The number of initial requests that have not been answered yet.
+    /// The number of replies that the broker still owes for the stream's initial requests, such as its subscriptions.
     private var unanswered = 0
     /// Output that waits until the head is written.
     private var held: [[UInt8]] = []

@@ -35,9 +35,8 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// The largest difference between the system clock and the expected time that does not count as a jump, in
-    /// milliseconds. The expected time is the monotonic time plus `offset`. Within this limit, reading the time takes
-    /// no lock.
+    /// By how many milliseconds the system clock may differ from the expected time, which is the monotonic time plus
+    /// `offset`. A larger difference counts as a jump. Within this limit, reading the time takes no lock.
     private static let drift: Int64 = 250
 
     private init() {

@@ -71,7 +71,8 @@ final class WebSocketConnection: DuplexConnection {
             else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
-                // Wait twice the usual pause. This gives priority to connections whose input is already postponed.
+                // Connections that are already waiting resume after one `turnPause`. Wait for two, so that they go
+                // first.
                 return decodePostponed(at: .now() + Self.turnPause * 2)
             }
             guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...]), &noOps) else { return }
@@ -133,8 +134,8 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// The limit for decompressed bytes that wait to be processed: 64 KiB, the same as the largest socket read. At this
-    /// limit, decoding pauses until the messages are processed. This bounds the memory that one read can use.
+    /// After this many decompressed bytes, decoding pauses until the decoded messages are processed. 64 KiB is the size
+    /// of the largest socket read. The pause bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
 
     private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {

@@ -43,7 +43,7 @@ final class HTTPStream: Channel, ChannelCore {
     /// Always set. It is optional only because `init` needs `self` to create the pipeline.
     private let storedPipeline = Mutex<ChannelPipeline?>(nil)
 
-    /// Creates a stream that is closed until ``activate()`` is called. Must be called on the event loop of `parent`.
+    /// Creates an inactive stream; ``activate()`` opens it. Must be called on the event loop of `parent`.
     init(
         parent: any Channel, carrier: any HTTPStreamCarrier, isSecure: Bool, budget: RequestBudget?,
         halfClosedLimit: Duration
@@ -80,8 +80,8 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.read() }
     }
 
-    /// Registers a streamed call, so that it is cancelled when the connection closes. Otherwise the call would not
-    /// notice a disconnect until its next write.
+    /// Registers the command whose replies the response streams, so that it is cancelled when the connection closes.
+    /// Otherwise the command would not notice a disconnect until its next write.
     ///
     /// A connection answers one request at a time, so it is enough to store the latest call. Adding a callback to
     /// ``closeFuture`` for each call would be worse, because the callbacks would pile up until the connection closes.

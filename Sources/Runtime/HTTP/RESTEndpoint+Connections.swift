@@ -27,8 +27,9 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // An event loop stops searching if the page is full, or if it has examined the maximum number of
-            // connections. In that case, end the response here. The client can request the rest, starting at `next`.
+            // If the event loop stopped searching early, end the response here. It stops early when the page is full,
+            // or when it has examined the maximum number of connections. The client can request the rest, starting at
+            // `next`.
             if !isOver { break }
         }
         let next = position.loop < ports.count ? position.description : nil

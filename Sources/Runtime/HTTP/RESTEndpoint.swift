@@ -158,8 +158,8 @@ struct RESTEndpoint: Sendable {
 
     /// Exchanges a valid login token for a newer one.
     private func renewLogin(_ request: Request) async throws -> Response {
-        // Authenticate the request like any other. In particular, a web page can use the cookie only if the page's
-        // origin is allowed.
+        // Authenticate the request like any other. This also checks the origin: a web page may send its token in a
+        // cookie only if the page's origin is allowed.
         _ = try principal(request).get()
         let credentials = credentials(of: request)
         guard let token = credentials.token ?? credentials.cookie else { throw Refusal.authenticationRequired }
@@ -167,8 +167,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Publishes a message through an endpoint that is compatible with the Daptin server. The body is `{"attributes":
-    /// {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
+    /// Publishes a message for a client written for Daptin, another server whose API this endpoint imitates. The body
+    /// is `{"attributes": {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

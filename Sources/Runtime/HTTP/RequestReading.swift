@@ -61,7 +61,7 @@ enum RequestReading {
             guard let acknowledgement = Acknowledgement(rawValue: level) else {
                 throw .invalidMessage("\"ack\" must be none, accepted, stored or replicated")
             }
-            // Treat `none` as `accepted`, because an HTTP request always needs a response.
+            // Treat `"ack": "none"` (no reply) as `"accepted"`, because an HTTP request always needs a response.
             publish.acknowledgement = acknowledgement == .none ? .accepted : acknowledgement
         }
         if let ttl = try number(body, "ttl") {

@@ -42,7 +42,7 @@ final class ClientLoops: Sendable {
         for port in all { port.presenceChanged(events) }
     }
 
-    /// Tells all loops which other nodes are considered running, and which of those are currently unreachable.
+    /// Tells all loops which other nodes are alive according to the cluster, and which of those this node cannot reach.
     func reportPeers(_ peers: LivingPeers) {
         for port in all { port.peersChanged(peers) }
     }

@@ -16,15 +16,15 @@ package struct ClusterStatus: Sendable, Equatable {
     package struct Member: Sendable, Equatable {
         package let id: NodeID
         package let name: String
-        /// The member's state: `alive`, `suspect`, `dead`, `away`, `left` or `absent`. `absent` means that this node
-        /// has not seen the member since this node started.
+        /// The member's state: `alive`, `suspect`, `dead`, `away`, `left` or `absent`. `away` means that the member
+        /// announced its shutdown. `absent` means that this node has not seen the member since this node started.
         package let state: String
         package let incarnation: UInt64
         /// Identifies the member's current process; nil if unknown.
         package let boot: Boot?
         package let gossip: HostPort?
         package let bus: HostPort?
-        /// The addresses at which clients connect: `listen` without TLS, and `tlsListen` with TLS.
+        /// The address at which clients connect without TLS. With TLS, they use `tlsListen`.
         package let listen: HostPort?
         package let tlsListen: HostPort?
         /// How many of this node's records the member has not confirmed yet. 0 for this node; nil if this node was

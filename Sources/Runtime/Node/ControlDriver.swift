@@ -21,12 +21,12 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     /// Passes presence events to every client event loop: a user joined, left, changed state, or started or stopped
     /// typing.
     func reportPresence(_ events: [PresenceEvent])
-    /// Tells every client event loop which other nodes are considered running, and which of those are currently
-    /// unreachable.
+    /// Tells every client event loop which other nodes are alive according to the cluster, and which of those this node
+    /// cannot reach.
     func reportPeers(_ peers: LivingPeers)
     /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
     ///
-    /// If `peer` is nil, the call instead returns an undeliverable message to `loop`, which originally sent it.
+    /// A nil `peer` means that `loop` itself sent the message, and gets it back because it could not be delivered.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Reports the oldest version of the inter-node wire format that a living member uses.
     func reportLowestWireVersion(_ version: UInt8)
@@ -55,7 +55,7 @@ package final class ControlDriver: Sendable {
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
-        /// Whether any connected peer needs this node's records.
+        /// Whether there is a replication connection (a lane) to any peer.
         var hasLanes = false
         /// Whether a `.synced` input (records are now on disk) was queued without waking the control loop.
         var hasQuietSync = false
@@ -219,7 +219,7 @@ package final class ControlDriver: Sendable {
         }.get()
     }
 
-    /// Answers the requests made so far and refuses later ones. Call it before the event loop shuts down.
+    /// Answers the pending `inspect` and `ask` calls, and refuses later ones. Call it before the event loop shuts down.
     package func end() async {
         let last = hasEnded.withLock { hasEnded in
             hasEnded = true

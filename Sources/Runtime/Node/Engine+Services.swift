@@ -80,7 +80,7 @@ extension Engine: NodeServices {
 
     /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
     ///
-    /// If `peer` is nil, the call instead returns an undeliverable message to `loop`, which originally sent it.
+    /// A nil `peer` means that `loop` itself sent the message, and gets it back because it could not be delivered.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
@@ -251,7 +251,7 @@ extension ClusterStatus.Member {
 }
 
 extension ControlPlane {
-    /// Whether any frame that was sent to a connected peer has not arrived there yet.
+    /// Whether any frame is still on its way to a connected peer.
     func hasUnreceivedFrames(at now: MonotonicTime) -> Bool {
         members.contains { member in
             guard let lane = replication.lag(of: member.id, at: now), lane.isConnected else { return false }

@@ -233,8 +233,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Writes a log line when the system clock jumps, and another when the node's clock agrees with the system clock
-    /// again.
+    /// Logs a warning when the system clock jumps. The node's own clock ignores such a jump at first, so this also logs
+    /// when the two clocks agree again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

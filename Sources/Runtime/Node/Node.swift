@@ -283,7 +283,7 @@ package enum Node {
 
 extension EngineSettings {
     /// Builds the engine's settings from the configuration. Also creates the data directory if it is missing. If no
-    /// cluster key is configured, the key in that directory is used, and generated if necessary.
+    /// cluster key is configured, reads the key from that directory, or generates one there.
     init(_ configuration: NodeConfiguration) throws {
         let directory = configuration.dataDirectory
         do { try DurableFile.makeDirectory(directory) } catch {

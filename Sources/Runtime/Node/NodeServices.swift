@@ -64,7 +64,8 @@ package protocol NodeServices: Sendable {
     /// node stops.
     func leave(user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Permanently removes a member that is dead, away or absent. `member` is its id or name.
+    /// Permanently removes a member that is dead, shut down (`away`), or not seen since this node started (`absent`).
+    /// `member` is its id or name.
     ///
     /// - Parameter isForced: allows the removal even if this node cannot reach a majority of the members. This is
     ///   risky, because this node may be on the smaller side of a network partition.

@@ -51,8 +51,8 @@ struct NodeStop {
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // Wait for acknowledgements even if this node has no clients left. This node may have delivered messages to
-        // queue group members on other nodes, and they may not have acknowledged them yet.
+        // Wait for acknowledgements even if this node has no clients left. Queue group members on other nodes may still
+        // owe acknowledgements for messages that this node delivered to them.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Some clients ignore the close frame, so limit how long to wait for them.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

@@ -13,7 +13,7 @@ package struct RecentFigures: Sendable {
         package let time: WallTime
         /// Messages per second that reached this node, no matter on which node they were published.
         package let published: Double
-        /// Messages that this node delivered to its subscribers.
+        /// Messages per second that this node delivered to its subscribers.
         package let delivered: Double
         package let connections: Int
     }

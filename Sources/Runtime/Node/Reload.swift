@@ -10,7 +10,7 @@ struct Reload: Sendable {
     /// Reads flags, environment and configuration file again.
     let reread: @Sendable () throws(ConfigurationError) -> NodeConfiguration
     let front: Front
-    /// Used to write changes of users and roles to the audit log.
+    /// Writes the audit log entries about changed users and roles.
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>

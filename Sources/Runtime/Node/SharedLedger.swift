@@ -31,7 +31,7 @@ package final class SharedLedger: Sendable {
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
-    /// The oldest version of the wire format between nodes that any live member still uses.
+    /// The oldest version of the inter-node wire format that a live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
     /// See ``Ledger/lastTopicChange``. Loops read it for every input, so reading it takes no lock.
     let lastTopicChange = Atomic<UInt64>(0)
@@ -129,7 +129,7 @@ package final class SharedLedger: Sendable {
     }
 
     /// Returns an event loop's initial state, which includes a snapshot of the topics. In the same atomic step, it
-    /// empties the loop's mailbox, because the snapshot already reflects those records.
+    /// empties the loop's mailbox, because the snapshot already reflects the records that were waiting there.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)

@@ -12,8 +12,8 @@ struct PusherEndpoint: Sendable {
 
     /// The API lists the users of a presence channel only if the channel has at most this many connections.
     ///
-    /// The number is twice the limit on a channel's subscribers. A channel can exceed that limit when clients subscribe
-    /// on several nodes at the same time.
+    /// The number is twice the limit on a channel's subscribers. This leaves a margin, because a channel can exceed
+    /// that limit when clients subscribe on several nodes at the same time.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {

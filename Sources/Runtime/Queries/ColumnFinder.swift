@@ -10,8 +10,8 @@ import Model
 /// 2. If SQLite reports a missing column, search all messages for that field.
 /// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
-    /// Limits for the error about an unknown field. The error lists at most `listed` known fields, and suggests a
-    /// correction only if the unknown name has at most `longestName` bytes.
+    /// The error about an unknown field lists at most this many known fields. It suggests a correction only if the
+    /// unknown name has at most `longestName` bytes.
     private static let listed = 12
     private static let longestName = 100
 
@@ -114,7 +114,8 @@ struct ColumnFinder {
     /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
         // SQLite may report the name with its table in front, as in `orders.total`, so match only the end of the name.
-        // Compare bytes, because `hasSuffix` takes quadratic time if the name contains many consecutive flag emojis.
+        // Compare bytes, not characters: `hasSuffix` takes quadratic time on a hostile name, such as a long run of flag
+        // emojis.
         let backwards = ("." + name).utf8.reversed()
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
@@ -133,7 +134,8 @@ struct ColumnFinder {
                 if try !tables[owner].fields(ofNewest: TopicTable.sample).has(reference.path) { owners.append(owner) }
             }
             let nearest = try nearest(to: reference.path, in: owners)
-            // A live query may use a field that no message has yet, because future messages may have it.
+            // A live query may use a field that no message has yet, because future messages may have it. But if a known
+            // field has a similar name, assume a mistake and refuse the query.
             guard nearest == nil, query.isLive else {
                 throw .refusal(.queryWrong(try refusal(reference.path, owners, nearest)))
             }

@@ -66,8 +66,8 @@ final class QueryDatabase {
         case SQLITE_SELECT, SQLITE_RECURSIVE: return true
         case SQLITE_READ:
             let table = first.map { String(cString: $0) } ?? ""
-            // An empty column name means that the statement only counts rows. `table` may then be an alias, so it
-            // cannot be checked.
+            // `second` is the column name. An empty name means that the statement only counts rows. `table` may then be
+            // an alias, so it cannot be checked.
             if second.map({ $0.pointee == 0 }) ?? true { return true }
             let isTopic = schema.map { String(cString: $0) } == "temp" && !table.hasPrefix("sqlite_")
             if isTopic || table == "json_each" || table == "json_tree" { return true }

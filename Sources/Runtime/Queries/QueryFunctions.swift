@@ -100,7 +100,8 @@ enum QueryFunctions {
     private static func characterIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int
     {
         guard let first = part.first else { return 1 }
-        // If `part` starts with a UTF-8 continuation byte, it can match only at the start of `whole`.
+        // A match must begin at a character. A UTF-8 continuation byte begins a character only at the very start of
+        // `whole`, so a `part` that starts with one can match only there.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
         let found = roost_find(whole.baseAddress, whole.count, part.baseAddress, part.count)
         guard found > 0 else { return found + 1 }
@@ -327,7 +328,7 @@ struct TextPattern {
         return letter(UInt8(character))
     }
 
-    /// Converts A to Z to lower case for `LIKE`. `GLOB` is case-sensitive, so its bytes stay unchanged.
+    /// For `LIKE`, makes an ASCII letter lowercase. `GLOB` is case-sensitive, so its bytes stay unchanged.
     private func letter(_ byte: UInt8) -> UInt8 {
         style == .like && byte >= 0x41 && byte <= 0x5A ? byte | 0x20 : byte
     }

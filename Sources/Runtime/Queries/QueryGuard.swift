@@ -19,7 +19,7 @@ final class QueryGuard: @unchecked Sendable {
     /// it runs again when new messages arrive.
     private let (passRowLimit, passByteLimit): (Int, Int)
     private let isCancelled = Atomic(false)
-    /// The time limit that the query has exceeded, in milliseconds; 0 if it has exceeded none.
+    /// 0 until the query exceeds a time limit; then that limit, in milliseconds.
     private let exceededTime = Atomic<Int64>(0)
     /// Used only by the thread that runs the query.
     var figures = QueryFigures()

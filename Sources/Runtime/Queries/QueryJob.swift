@@ -6,8 +6,8 @@ import Synchronization
 
 /// Runs one query in time slices.
 ///
-/// The slices run one after another on the threads of the ``QueryService``. Code outside a slice may access only
-/// `control`, to schedule the next slice.
+/// The slices run one after another on the threads of the ``QueryService``. Code that runs outside a slice must not
+/// touch the query's working state. It asks for the next slice through `control`, which has a lock.
 ///
 /// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
 /// and ``resume()`` is called.
@@ -183,8 +183,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// Each row's estimated size includes the column names, except for this many bytes of each name. For example, a
-    /// name of 40 bytes adds 8.
+    /// A column name up to this length does not count toward a row's estimated size. Of a longer name, only the excess
+    /// counts: a name of 40 bytes adds 8.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }

@@ -135,9 +135,9 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // A row can hold several whole messages, as in a join. Collect this message's field names, to
-                    // detect collisions with the fields of the later ones. A row with only two columns holds just one
-                    // key and one message, so nothing can collide.
+                    // Collect this message's field names, because later columns may use the same names, as in a join.
+                    // `*` yields two columns per table, the key and the message, so a row of two columns has no later
+                    // ones.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -165,7 +165,7 @@ final class QueryPlan {
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
         // In a compound query such as `UNION`, one result column can mix values from several topics, so their original
-        // types are unknown. Types are then restored only for columns that hold a key or a whole message.
+        // types are unknown. Such a query restores types only in the key and message columns that `*` selects.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -5,7 +5,8 @@ import Synchronization
 
 /// A thread pool for queries. It starts threads on demand, so that one query does not block another.
 final class QueryThreads: Sendable {
-    /// How many seconds an idle thread waits for work before the thread exits.
+    /// The maximum number of threads, chosen to match the default limit on active queries. When all threads are busy,
+    /// further work is queued.
     private static let limit = 64
     /// How long an idle thread waits for work before it ends, in seconds.
     private static let timeout = 10.0

@@ -30,8 +30,8 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether this column holds the message field at `path`. The SQL statement and the messages may spell the field
-    /// differently, as in `userid` and `userId`. Here, `path` must match the spelling in the messages.
+    /// Whether this column holds the message field at `path`. If the SQL statement says `userid` but the messages say
+    /// `userId`, only the path `userId` matches.
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }
@@ -177,8 +177,8 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Whether a byte is `{` or `[`. This takes a byte, because comparing a `Character` takes quadratic time if the
-    /// character has many combining marks.
+    /// Whether a byte is `{` or `[`. The parameter is not a `Character`, because comparing a `Character` takes
+    /// quadratic time if the character has many combining marks.
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
     /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is

@@ -8,7 +8,7 @@ struct TopicFields {
 
     /// What a name in a statement refers to.
     enum Finding {
-        /// The name refers to an existing column.
+        /// The name refers to a metadata column, or to a field that an examined message has.
         case column(TopicColumn, name: String)
         /// The name may refer to a field, although no message examined so far has this field.
         case possible(TopicColumn, name: String)

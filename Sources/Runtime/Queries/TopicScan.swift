@@ -17,7 +17,7 @@ struct TopicScan {
     private var index = 0
     private var reader: MessageReader
     private var size = TopicScan.firstPage
-    /// The cursor before the current page.
+    /// The position in the topic at which the current page starts.
     private var start: Cursor
     private var missed: UInt64 = 0
 
@@ -31,7 +31,7 @@ struct TopicScan {
         try loadPage(from: table.base)
     }
 
-    /// The cursor after the current page.
+    /// The position in the topic at which the current page ends.
     var cursor: Cursor { page.cursor }
 
     /// The approximate memory that the scan holds, in bytes.
@@ -128,8 +128,8 @@ struct TopicScan {
         if bytes[slices.payload].elementsEqual("null".utf8) { return false }
         guard let viewer else { return true }
         var reader = ByteReader(Array(bytes[range])[...])
-        // If the row's list of readers cannot be decoded, hide the row. Users who may read all rows have no `viewer`,
-        // so they passed the check above.
+        // If the row's list of readers cannot be decoded, hide the row. This does not affect users who may read all
+        // rows: for them, `viewer` is nil.
         guard let row = try? RowVersion.decode(from: &reader) else { return false }
         return row.readers?.include(viewer) ?? true
     }

@@ -180,7 +180,7 @@ final class TopicTable {
     ///
     /// Each column is declared with a type, for two reasons (sqlite.org/datatype3.html, 3.1):
     ///
-    /// - With a type, SQLite can compare the number 7 with the text "7".
+    /// - SQLite converts a value to the column's type before comparing, so `id = '7'` finds the number 7.
     /// - Without a type, SQLite would treat a `HIDDEN` column as numeric. The texts "007" and "7" would then be equal.
     var declaration: String {
         "CREATE TABLE topic("

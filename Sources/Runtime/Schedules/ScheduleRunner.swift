@@ -152,7 +152,7 @@ final class ScheduleRunner: Sendable {
                 name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),
                 permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
             let reply = await port.perform(.createTopic(create), as: system)
-            // Another scheduled run may have created the topic at the same time.
+            // `topicExists` is no error: another scheduled run may have just created the topic.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
         let publish = Command.Publish(

@@ -44,7 +44,7 @@ package struct DeflateAgreement: Equatable, Sendable {
             + (serverBits.map { "; server_max_window_bits=\($0)" } ?? "")
     }
 
-    /// The default window size, as a base-2 logarithm: 15 means 32 KiB (§7.1.2).
+    /// The largest window size, which is also the default, as a base-2 logarithm: 15 means 32 KiB (§7.1.2).
     private static let largestWindowBits = 15
 
     /// Parses a window size, which must be a number from 8 to 15 without leading zeros (§7.1.2.1).

@@ -165,7 +165,7 @@ package struct MessageAssembler: ~Copyable {
         }
     }
 
-    /// Starts a frame whose payload is incomplete.
+    /// Starts a frame whose header has been read. Its payload is processed piece by piece afterwards.
     private mutating func startFrame(_ header: FrameHeader, into events: inout [MessageEvent]) throws(ProtocolViolation)
     {
         if header.opcode == .text || header.opcode == .binary {

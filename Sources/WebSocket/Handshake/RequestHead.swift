@@ -38,7 +38,8 @@ package struct RequestHead: Equatable, Sendable {
         return (head, lines.count)
     }
 
-    /// The maximum number of consecutive non-ASCII bytes in the decoded path. A topic name has at most 255 bytes.
+    /// The maximum number of consecutive non-ASCII bytes in the decoded path. Any topic name fits, because names have
+    /// at most 255 bytes.
     private static let pathNonASCIILimit = 256
 
     /// Refuses a target that contains too many consecutive non-ASCII bytes after percent-decoding. These bytes could be

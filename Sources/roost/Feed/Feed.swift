@@ -24,9 +24,8 @@ final class Feed {
     /// For each table, the newest change number that existed when the feed last compared the table with its topic. That
     /// comparison published all of the table's changes up to this number.
     private var comparedThrough: [String: Int64] = [:]
-    /// For each row, the number of the newest change that is already published. The feed always publishes a row's
-    /// current value. That value may already reflect later entries in the change table, so the feed uses this number to
-    /// skip those entries.
+    /// For each row, the change number up to which its changes are already published. The feed always publishes a row's
+    /// current value, so handling change 5 also publishes a change 9 to the same row. It then skips change 9.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.

@@ -8,8 +8,8 @@ import Model
 /// record.
 ///
 /// If a client lacks the rights for a consumer (``ConsumerRights``), the directory leaves that consumer untouched and
-/// redirects the client to a separate consumer. A refusal would mean that an MQTT client could no longer use its client
-/// id after losing some rights.
+/// redirects the client to a separate consumer. If it refused the client instead, an MQTT client that has lost some
+/// rights could no longer connect with its client id.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
@@ -22,9 +22,11 @@ struct ConsumerDirectory {
     /// The maximum number of waiting inquiries from other nodes, per consumer. Further inquiries are rejected at once,
     /// with an answer that has `isTaken` set.
     private static let inquiryLimit = 64
-    /// Limits a user's debt in the ``WriteBudget``. If paying off the debt would take longer than this, the user cannot
-    /// create stored consumers. A new consumer is cheap to open, but closing it can write a large record. The node
-    /// cannot refuse to close a consumer, so it refuses to create new ones.
+    /// A user who writes more than the ``WriteBudget`` allows goes into debt. If paying off the debt would take longer
+    /// than this limit, the user cannot create stored consumers.
+    ///
+    /// Creating a consumer is cheap, but closing it later can write a large record. The node cannot refuse the close,
+    /// so it refuses the creation.
     private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
@@ -113,8 +115,8 @@ struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can make this node write a row, and the shard must then deliver that write. The shard does so
-        // whenever the review timer has fired, so start that timer.
+        // Merging can make this node write a row, and the shard must then deliver that write. The shard delivers the
+        // directory's writes after each of the directory's timers, so make the review timer fire soon.
         reviews.wakeSoon(&turn)
     }
 

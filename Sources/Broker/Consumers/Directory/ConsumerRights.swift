@@ -6,8 +6,8 @@ import Model
 /// must not be able to read, take over or discard the user's other consumers. So each consumer remembers the claim of
 /// the last connection that held it.
 ///
-/// A consumer does not remember the user's roles and groups. A change to those affects all of the user's clients at
-/// once, and must not lock the user out of the messages that wait in the consumers.
+/// A consumer does not remember the user's roles and groups. If it did, removing a role from the user would lock all of
+/// the user's clients out of their consumers and the messages that wait there.
 ///
 /// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
 /// is usually enough.
@@ -27,9 +27,9 @@ struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// The client may do so if it has all rights of the last connection that held the consumer. A client that lacks
-    /// some of those rights must have the rights that the consumer's subscriptions and will message need. If the record
-    /// lists no subscriptions, such a client is refused.
+    /// The client may do so if it has all rights of the last connection that held the consumer. With fewer rights, it
+    /// may do so only if the record has at least one subscription, and the client's rights cover all subscriptions and
+    /// the will message.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Records of earlier builds contain no rights.
         guard let rights = record.rights, !includes(rights) else { return true }

@@ -6,11 +6,11 @@ struct ConsumerGroups {
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// For each member on this loop: its group, and the time when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// The members that have just joined on this loop. They already count towards the member limit. A member's
-    /// announcement goes to all loops, including this one. When it arrives here, the member leaves this list.
+    /// The members that have joined on this loop, but whose announcements have not come back yet. (An announcement goes
+    /// to all loops, including the sender.) These members already count towards the member limit.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
-    /// Includes the members that are joining.
+    /// The groups in which each user has members. The members in `joining` count too.
     private(set) var ofUsers = GroupsOfUsers()
 
     var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
@@ -83,8 +83,9 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The postponed topics. Each waits until a member that may consume it has room for a message. A topic is listed
-    /// under the ``SharingMember/rights`` of the members that it waits for.
+    /// The postponed topics. Each waits until a member that may consume it has room for a message. Members with equal
+    /// rights share one key (``SharingMember/rights``), and a topic is listed under the keys of the members that it
+    /// waits for.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
     /// The postponed topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys, so it
     /// can miss some members that may consume the topic. Without the timer, the topic could wait forever although one

@@ -34,7 +34,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// For any one topic that matches this filter, at most this many of `patterns` also match the topic.
+        /// Returns an upper bound for how many of `patterns` can match the same topic, among the topics that this
+        /// filter matches.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {

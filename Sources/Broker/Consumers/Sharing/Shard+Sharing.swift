@@ -82,8 +82,8 @@ extension Shard {
         guard let message = record.message, let topic = find(message.topic, &turn), let consumer = consumers[id],
             let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
             consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
-            // Without this limit, a member that has stopped acknowledging would get another copy of a message after
-            // every timeout.
+            // After each timeout, the group assigns an unacknowledged message again. Without this limit, the copies
+            // would pile up in a member that has stopped acknowledging.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
         let guarantee = consumer.guarantee(of: message, for: [subscription])

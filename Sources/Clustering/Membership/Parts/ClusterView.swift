@@ -39,8 +39,8 @@ package struct ClusterView: Sendable {
 
     // MARK: Changes
 
-    /// Stores a record if it is newer than the known one. If the record only repeats a known suspicion, adds `accusers`
-    /// to the list of nodes that suspect the member.
+    /// Stores `record` if it is newer than the known one. `accusers` are the nodes that suspect the member. If the same
+    /// suspicion is already known, they are added to its accusers.
     package mutating func merge(_ record: Member, accusers: [NodeID] = [], at now: MonotonicTime) -> Change {
         let known = others[record.id]
         if let known, record.precedence <= known.precedence {
@@ -62,8 +62,8 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Sets this node's state, and raises the node's incarnation number above `incarnation`. The higher number makes
-    /// the new record override earlier reports.
+    /// Sets this node's state, and sets its incarnation number to `incarnation` + 1. The new record then overrides all
+    /// reports about this node with a number up to `incarnation`.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)
@@ -109,10 +109,10 @@ package struct ClusterView: Sendable {
     /// that returns gets the whole member list.
     package mutating func dropUnsentChanges() { queue = GossipQueue() }
 
-    /// Encodes a packet and piggybacks unsent changes on it. If the recipient's state is not `alive`, the packet starts
-    /// with this node's record of the recipient.
+    /// Encodes a packet and piggybacks unsent changes on it.
     ///
-    /// This way, a suspected member learns of the suspicion from the next ping (Lifeguard §4.3, buddy system).
+    /// If this node lists the recipient in any state but `alive`, the packet starts with that record. So a member
+    /// learns from the next ping that it is suspected (Lifeguard §4.3, buddy system).
     package mutating func packet(_ body: GossipPacket.Body, to node: NodeID, boot: Boot) -> [UInt8] {
         var writer = GossipPacketWriter(from: sender, body)
         if let recipient = others[node], recipient.boot == boot, recipient.state != .alive {

@@ -9,8 +9,8 @@ package struct Prober: Sendable {
     package enum Step: Equatable {
         /// Ping the target again, and ask other members (the relays) to ping it too.
         case askRelays([Member], target: Member, number: UInt32)
-        /// Neither this node nor any member that it asked got an answer from the target. `target` is nil if the probed
-        /// node now runs as a new process.
+        /// Neither this node nor any member that it asked got an answer from the target. `target` is nil if the member
+        /// list no longer contains the probed process, for example because the node restarted during the probe.
         case failed(target: Member?)
     }
 
@@ -51,7 +51,8 @@ package struct Prober: Sendable {
     /// When to continue the current probe, or to start the next one.
     package var nextDeadline: MonotonicTime { current.map { $0.relaysAt ?? $0.endsAt } ?? nextAt }
 
-    /// Adds a member that has just joined or returned to the current round of probes, at a random position (SWIM §4.3).
+    /// Adds `node` to the current round of probes, at a random position (SWIM §4.3). Call it when a member joins or
+    /// comes back.
     package mutating func insert(_ node: NodeID, using random: inout RandomSource) {
         guard !order.contains(node) else { return }
         order.insert(node, at: Int.random(in: 0...order.count, using: &random))

@@ -47,8 +47,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the unanswered pings that have just timed out. For each one, the caller must tell the requester that the
-    /// target has not answered (a nack). Also discards expired pings.
+    /// Returns the pings that have reached their `nackAt` time, each only once. The caller must tell their requesters
+    /// that the target has not answered (a nack). Also discards the pings that have reached `endsAt`.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

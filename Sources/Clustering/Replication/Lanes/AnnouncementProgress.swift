@@ -2,8 +2,12 @@ import Model
 
 /// What this node has announced to a peer, and what the peer has confirmed.
 ///
-/// A node announces its interest (the filters that its clients subscribe to), which clients are present in topics, its
-/// subscriber counts, how far it has synced each journal, and the reading of its clock.
+/// A node announces:
+/// - its interest, which means the filters that its clients subscribe to
+/// - which clients are present in topics
+/// - its subscriber counts
+/// - how far it has synced each journal
+/// - the reading of its clock
 package struct AnnouncementProgress {
     private var owesVector = false
     private var lastVector: MonotonicTime?
@@ -76,8 +80,8 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Checks whether the peer still has its copies of this node's subscribed filters and presence set. `interest` and
-    /// `theirs` are the versions that the peer has reported.
+    /// Checks whether the peer still has its copies of this node's subscribed filters and presence set. The peer has
+    /// reported the version of each copy: `interest` for the filters, and `theirs` for the presence set.
     ///
     /// Version 0 means that the peer has dropped that copy, for example because the peer considered this node dead.
     /// This node then resends the whole set, at most once per `interval`.
@@ -117,8 +121,8 @@ package struct AnnouncementProgress {
     /// Removes and returns the queued announcements of this node's synced positions, subscriber counts and subscribed
     /// filters.
     ///
-    /// - Parameter vector: the last synced position of every journal (the records of one process for one group of
-    ///   topics).
+    /// - Parameter vector: how far this node has synced each journal. A journal holds the records that one process
+    ///   wrote for one group of topics.
     package mutating func takeItems(
         for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
     ) -> [LaneItem] {

@@ -3,9 +3,9 @@ import Model
 /// Compares the digest in a peer's heartbeats (pulses) with this node's digest.
 ///
 /// Normally, each process pushes its own records to its peers. If a process stops pushing, for example because it has
-/// ended, some nodes may have more of its records than others. The digest detects this. It is a hash of how far a node
-/// has synced the records of each such process. If two digests differ, one node may need to pull records from the
-/// other.
+/// ended, some nodes may have more of its records than others. The digest detects this. A node computes it by hashing
+/// its synced positions in the records of all processes that no longer push to it. If two digests differ, one node may
+/// need to pull records from the other.
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?

@@ -17,7 +17,7 @@ package struct EnvelopeQueue {
         return true
     }
 
-    /// Moves peer messages into a frame while it has room.
+    /// Moves queued messages into a frame until the frame is full or the queue is empty.
     package mutating func fill(_ body: inout FrameBody) {
         while !body.isFull, let envelope = envelopes.popFirst() {
             body.append(envelope)
@@ -33,6 +33,6 @@ package struct EnvelopeQueue {
         return returned
     }
 
-    /// Drops all peer messages, because the peer is dead.
+    /// Drops all queued messages. Call it when the peer is dead.
     package mutating func removeAll() { self = EnvelopeQueue() }
 }

@@ -59,8 +59,8 @@ struct Lane {
     /// - the time that this node's frames have waited for an acknowledgement
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
-    /// Whether the lane is idle: the peer is reachable, no frames have been in flight for `time`, and no control item
-    /// or announcement is queued.
+    /// Whether the lane is idle: the peer is reachable, it had acknowledged all frames at least `time` ago, and no
+    /// control item or announcement is queued.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
@@ -213,7 +213,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Takes back the unconfirmed messages that this node's event loops addressed to the peer, and returns them, oldest
-    /// first. Takes only messages whose ``ReturnPolicy`` allows them to go back to their senders.
+    /// Removes and returns the messages from this node's event loops that the peer has not confirmed, oldest first. A
+    /// message is removed only if its ``ReturnPolicy`` allows it to go back to its sender.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

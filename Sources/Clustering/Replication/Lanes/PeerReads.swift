@@ -1,7 +1,9 @@
 import Model
 
-/// The requests from a peer that this node answers by reading its log or ring buffers. There are three kinds: pulls,
-/// fetches and repairs. At most one read of each kind runs at a time.
+/// The requests from a peer that this node answers by reading its log or ring buffers.
+///
+/// A pull asks for records that another process wrote, a fetch for messages of a memory topic, and a repair for records
+/// that the peer has lost. At most one read of each kind runs at a time.
 package struct PeerReads {
     private var pulls: [Pull] = []
     private var fetch: Fetch?

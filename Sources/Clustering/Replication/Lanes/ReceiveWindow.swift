@@ -24,7 +24,7 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// Empty unless this node refused some of the frame's records because earlier records were missing. Maps each
+        /// The frame's records that this node refused because earlier records were missing; usually empty. Maps each
         /// slot (hash bucket of topics) to the position of its last refused record. The frame becomes durable only
         /// after the peer has resent the refused records and this node has synced them.
         let early: [Slot: UInt64]

@@ -90,7 +90,7 @@ package struct RecordPush {
     /// memory.
     ///
     /// - Returns: true if the frame is empty because there is nothing left to send. In that case, every record up to
-    ///   ``through`` was either sent earlier or skipped.
+    ///   ``through`` was sent earlier, or was skipped because the peer does not need it.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
@@ -114,7 +114,8 @@ package struct RecordPush {
         guard case .tail(var position) = source else { return false }
         guard position >= tail.base else {
             source = .log(from: through + 1, isReading: false)
-            // Messages of memory topics are not in the log, so reading from the log skips them.
+            // The next record is no longer in memory, so the push continues from the log. The log has no messages of
+            // memory topics, so the peer may miss some of those.
             hasSkippedRecords = true
             return false
         }
@@ -166,9 +167,9 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // After the push restarts, the next `staleReads` results are ignored, because they should belong to old reads.
-        // But reads can finish in any order, so a new read could be mistaken for an old one. To prevent that, start no
-        // new read until all old reads have finished.
+        // Start no new read while reads from before a restart of the push are still running. Their results are
+        // recognized only by counting: the next `staleReads` results are ignored. A new read that finished first would
+        // be ignored in place of an old one.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
@@ -193,8 +194,8 @@ package struct RecordPush {
         // `preparedThrough` until the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // Switch from the log to the records in memory only when the read has reached the end of the log. The peer must
-        // be told which records no longer exist, and only a read of the log finds that out.
+        // Switch to the records in memory only after reading to the end of the log. The peer must be told which records
+        // the log no longer retains, and the records in memory do not show that.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {
@@ -230,8 +231,7 @@ extension JournalChunk {
         for item in items {
             switch item {
             case .record(let record):
-                // If this log read started before the push was restarted, the peer may already have some of the
-                // records.
+                // Skip the record if the peer already has it, or if it was already sent.
                 guard record.position > positions[Int(record.slot.index)] else { continue }
                 positions[Int(record.slot.index)] = record.position
                 lacking.append(.record(record))

@@ -8,8 +8,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// The frames that were sent but that the peer has not synced yet. `ownThrough` is a local sequence number: with
-    /// that frame, the peer has received all of this node's records up to this number.
+    /// The sent frames that the peer has not synced yet. Once the peer has received frame number `sequence`, it has all
+    /// of this node's records up to the local sequence number `ownThrough`.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -96,7 +96,7 @@ package struct SendWindow {
         unreceived.count >= frames && silence(at: now) >= time
     }
 
-    /// Whether no frames have been in flight for at least `time`.
+    /// Whether the peer has acknowledged every frame, and did so at least `time` ago.
     package func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.isEmpty && now - lastReceipt >= time
     }

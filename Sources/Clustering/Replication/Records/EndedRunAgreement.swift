@@ -37,14 +37,14 @@ package struct EndedRunAgreement {
 
     /// Checks whether the reachable peers have the same records of ended runs (past processes) as this node.
     ///
-    /// - Parameters: - digest: a hash of how far this node has synced the records of each ended run. - members: all
-    ///   other members of the cluster. - isAlone: whether this node is configured to join a cluster but has not met a
-    ///   peer yet. In that case, it
+    /// - Parameters:
+    ///   - digest: a hash of how far this node has synced the records of each ended run.
+    ///   - members: all other members of the cluster.
+    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
     ///     cannot know which records the peers have.
     ///   - interval: how long a peer must have reported `digest` before the peer counts as agreeing.
-    /// - Returns: whether the caller must call ``update(_:through:)``. That is the case if all reachable peers report
-    ///   `digest`, and the result is new. It is new if the digest has changed since the last update, or if agreement
-    ///   among all members has been reached or lost.
+    /// - Returns: whether the caller must call ``update(_:through:)``. True if all reachable peers report `digest`, and
+    ///   something has changed since the last update: either the digest, or whether all members agree on it.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime

@@ -47,7 +47,7 @@ struct RepairRequest {
         for index in pieces.indices { pieces[index].refused.removeAll { $0 == node } }
     }
 
-    /// Whether one of these nodes may have records that are still missing.
+    /// Whether any node in `nodes` may have records that are still missing.
     func isOpen(for nodes: some Sequence<NodeID>) -> Bool {
         pieces.contains { piece in nodes.contains { !piece.refused.contains($0) } }
     }

@@ -3,8 +3,10 @@ import Model
 /// Recovers records from peers after damage to this node's log has destroyed the local copies.
 ///
 /// Each peer is asked for one range at a time. A request ends when all its records have arrived, or when every node
-/// that may have them has answered. Recovered records go directly to the log. They bypass the sequencer, which has seen
-/// their positions before and would ignore them as duplicates.
+/// that may have them has answered.
+///
+/// Other incoming records pass through the sequencer, which numbers them and drops duplicates. Recovered records go
+/// directly to the log, because the sequencer has seen them before and would drop them.
 package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.

@@ -23,7 +23,7 @@ package struct SyncedRecords {
         through = sequence
     }
 
-    /// Adds sequenced records that must be synced.
+    /// Adds records that have received their local sequence numbers and now wait to be synced.
     package mutating func append(_ batch: [Sequenced], at now: MonotonicTime) {
         if unsynced.isEmpty { lastSync = now }
         for entry in batch {

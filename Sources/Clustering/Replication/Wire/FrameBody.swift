@@ -51,7 +51,8 @@ package struct FrameBody {
         let start = writer.bytes.count
         item.encode(into: &writer, version: version)
         if writer.bytes.count - start > itemLimit {
-            // The last value of a deleted row is optional, but the peer must get the deletion itself.
+            // The item is too large. If it deletes a table row, encode it again without the row's last value. The peer
+            // needs the deletion, but can do without that value.
             writer.truncate(to: start)
             item.encode(into: &writer, version: version, includesFormerRow: false)
         }

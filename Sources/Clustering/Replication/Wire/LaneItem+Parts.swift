@@ -7,8 +7,8 @@ extension LaneItem {
     static let partBytes = 32_768
     /// The approximate size of one part in bytes, for lists of synced positions and of subscriber counts.
     ///
-    /// The size is large so that these lists are rarely split. If the positions are split, a peer keeps only the last
-    /// part. A peer with an older build does the same with the counts.
+    /// The size is large because splitting these lists can lose data. A peer keeps only the last part of the positions.
+    /// A peer with an older build also keeps only the last part of the counts.
     static let wholeBytes = 1_024 * 1_024
 
     /// The items that update the peer's copy of this node's interest (its subscribed filters) from version `base` to

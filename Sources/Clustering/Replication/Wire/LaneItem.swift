@@ -13,8 +13,8 @@ package enum LaneItem: Sendable {
     /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
     /// positions) differs from its own.
     case vector(VersionVector)
-    /// Requests the records that one process (the origin) wrote after these positions. There is one position for each
-    /// slot (hash bucket of topics).
+    /// Requests the records that one process (the origin) wrote. For each slot (hash bucket of topics), `after` holds
+    /// the last position that the sender already has.
     case pull(Origin, after: [UInt64])
     /// Ends the answer to a `pull` request. If the receiver still lacks records, it asks again.
     case pulled(Origin)
@@ -32,8 +32,8 @@ package enum LaneItem: Sendable {
     /// (last offsets) of the memory topics that the sender now starts to forward.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A long list
-    /// is split into several items. Every item after the first has one extra entry with a count of 0, which tells the
-    /// receiver that the list continues.
+    /// is split into several items. Every item after the first has one extra entry with a count of 0, which marks it as
+    /// a continuation of the previous item.
     case subscribers([TopicName: UInt64])
     /// The last offsets in the sender's memory topics. Each message up to these offsets has either been sent, or can be
     /// requested from the sender's ring buffers.

@@ -94,7 +94,8 @@ package final class CentrifugoConversation: Dialect {
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
-            // A revocation never waits in the backlog, because a client can delay the backlog by not reading.
+            // An `unsubscribe` from the server API runs at once. If it waited in the backlog like other commands, the
+            // client could keep its subscription longer by not reading from the connection.
             case (_, .inChannel(let name, .serverUnsubscribe)):
                 let channel = try CentrifugoChannel(name, identity.settings)
                 try run(.serverUnsubscribe, in: channel, id: command.id)
@@ -120,7 +121,7 @@ package final class CentrifugoConversation: Dialect {
     /// Returns false while a subscription to the topic is being set up.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
-    /// Continues with the commands that waited for the subscription to a topic, if its setup has finished or ended.
+    /// Runs the commands that waited for the subscription to `topic`, unless it is still being set up.
     private func resume(after topic: TopicName) {
         finishConnecting()
         while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
@@ -142,7 +143,8 @@ package final class CentrifugoConversation: Dialect {
             try subscribe(channel, CentrifugoCommand.Subscribe(since: since), grant: grant, cause: .serverAPI)
         case .unsubscribe: subscriptions.remove(topic, answering: id, &outbox)
         case .serverUnsubscribe:
-            // An earlier `subscribe` call that still waits must not undo this call.
+            // Drop the server API's earlier `subscribe` calls from the backlog, or they would subscribe the client
+            // again.
             backlog.removeServerSubscribes(to: channel)
             subscriptions.end(topic, .final, &outbox)
             resume(after: topic)
@@ -208,7 +210,7 @@ package final class CentrifugoConversation: Dialect {
             return outbox.fail(CentrifugoError(code, error.message))
         }
         for (name, wanted) in request.subscriptions where !outbox.isClosed {
-            // Channels that the client may not join are skipped without an error reply.
+            // Skip a channel that the client may not join. `fail` gets no command id here, so it sends no error reply.
             do { try subscribe(CentrifugoChannel(name, identity.settings), wanted, grant: nil, cause: .connect) } catch
             {
                 outbox.fail(error)
@@ -219,7 +221,7 @@ package final class CentrifugoConversation: Dialect {
     /// Answers `connect` if all server-side subscriptions are ready.
     private func finishConnecting() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
-        // The timer that ends expired subscriptions does not run before this point.
+        // Check for expired subscriptions here, because the timer that normally ends them has not started yet.
         for topic in subscriptions.topics { endIfExpired(topic) }
         guard !outbox.isClosed else { return }
         stage = .connected
@@ -267,7 +269,8 @@ package final class CentrifugoConversation: Dialect {
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query, let channel), _):
-            // The broker delays a read for as long as the client does not read, so the right may have ended by now.
+            // Check the permission again, because the client may have lost it while the query waited. The broker holds
+            // a query back for as long as the client does not read from its connection.
             do throws(CentrifugoError) {
                 try require(query.operation, in: channel)
                 outbox.reply(try query.result(of: reply), to: id)
@@ -279,8 +282,8 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // The method has no topic. If the node has a Centrifugo configuration, answer with error 108
-            // (`notAvailable`), as Centrifugo does when no RPC is set up.
+            // Each RPC method maps to a topic, and this method's topic does not exist. If the node has a Centrifugo
+            // configuration, answer with error 108 (`notAvailable`), as Centrifugo does when no RPC is set up.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)

@@ -55,8 +55,8 @@ struct CentrifugoOutbox {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }
 
-    /// Ignores the reply to the pending step of a subscription's setup. Otherwise, a later subscription to the same
-    /// topic would receive that reply.
+    /// Forgets the pending request that sets up the subscription to `topic`, so that its reply is ignored. Otherwise, a
+    /// later subscription to the same topic would receive that reply.
     mutating func cancelSetup(of topic: TopicName) {
         for (number, purpose) in pending {
             if case .subscription(let other) = purpose, other == topic { pending[number] = nil }

@@ -159,10 +159,9 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Different nodes may number the same messages in a different order. For example, this node's newest offset is
-        // 10. The client has already received this node's messages 9 and 10 from another node, so the recovery ends
-        // with message 8. Send message 8 with the offset 10. Otherwise, the client's next recovery would deliver 9 and
-        // 10 again.
+        // Give the last recovered message this node's newest offset, because nodes may order messages differently. For
+        // example, a client comes from another node, where it received the messages that are 9 and 10 here, but not 8.
+        // If the recovery ended with offset 8, the next recovery would deliver 9 and 10 again. So send 8 as 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages

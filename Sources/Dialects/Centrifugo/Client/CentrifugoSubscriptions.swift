@@ -70,7 +70,7 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // Close the connection in two cases:
+        // A server-side subscription has failed. Close the connection if one of these is true:
         // - The error is temporary. A client can retry a server-side subscription only by reconnecting.
         // - The application asked for the subscription, so the failure must not go unnoticed.
         if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
@@ -120,7 +120,7 @@ struct CentrifugoSubscriptions {
 
     var topics: [TopicName] { Array(subscriptions.keys) }
 
-    /// Ends a subscription if its token expired before a time.
+    /// Ends a subscription if its token expired before `time`.
     mutating func expire(_ topic: TopicName, before time: WallTime, _ outbox: inout CentrifugoOutbox) {
         if let expiry = subscriptions[topic]?.grant?.expiry, expiry < time { end(topic, .expired, &outbox) }
     }

@@ -156,8 +156,8 @@ struct GraphQLExecution: Sendable {
         }
         let location = group.first.location
         do {
-            // The arguments of a subscription's root field are read once, when the subscription starts. Skip them for
-            // each event.
+            // The arguments of a subscription's root field were read when the subscription started. Do not read them
+            // again for every event.
             let definitions = plan.operation.kind == .subscription && path.isEmpty ? [] : field.arguments
             let arguments = try GraphQLCoercion(schema: RoostSchema.schema).arguments(
                 definitions, given: group.first.arguments, variables: plan.collection.variables, at: location)

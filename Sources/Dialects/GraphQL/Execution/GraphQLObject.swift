@@ -10,7 +10,7 @@ enum GraphQLObject: Sendable {
     case messageEvent(Sequenced)
     case metricsEvent(NodeFigures)
     case presenceEvent(GraphQLPresence)
-    /// A notice to a subscriber. A notice carries no event, so the subscription's root field resolves to null.
+    /// A notice to a subscriber, such as a new cursor. It has no event, so the subscription's root field is null.
     case notice
     case topic(TopicDefinition)
     case topicDescription(TopicDescription)

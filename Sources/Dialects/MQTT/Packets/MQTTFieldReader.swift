@@ -49,8 +49,8 @@ struct MQTTFieldReader {
 }
 
 extension String {
-    /// Decodes a string. Returns nil for a string that MQTT clients may treat as malformed (§1.5.4). Otherwise a
-    /// publisher could send such a string on purpose, to make subscribers disconnect.
+    /// Decodes a string. Returns nil for a string that MQTT clients may treat as malformed (§1.5.4). Without this
+    /// check, a publisher could send such a string on purpose, to make subscribers disconnect.
     ///
     /// Also returns nil if the string has a very long run of combining marks, because Swift compares such strings in
     /// quadratic time (see `streamSafe`).

@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The batch's retry period starts when the first element of `entries` was queued. `entries` lists the events of
-        // non-public channels first, so that an older public event cannot make them expire early.
+        // The whole batch expires `retryPeriod` after its first entry was queued. Events of non-public channels come
+        // first in `entries`, so an older public event in the same batch cannot shorten their retry time.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -2,8 +2,8 @@ import Model
 
 // Compaction frees the disk space of dead records. A record is dead if the log no longer retains it.
 //
-// First the log decides what is dead, without disk access. Then another thread performs a `CompactionTicket`, which
-// writes and syncs files while the log stays in use.
+// First the log decides what is dead, without disk access. It lists the necessary file writes and syncs in a
+// `CompactionTicket`. Another thread then does that work while the log stays in use.
 
 extension Log {
     /// Applies all retention limits, deletes segments without live records, and rewrites a segment that is mostly dead.
@@ -74,8 +74,9 @@ extension Log {
             } else {
                 closed.first { isSparse(segments[$0]) }
             }
-        // Write a checkpoint whenever a segment has been closed. A segment can be deleted only if a checkpoint covers
-        // it. With the checkpoint already on disk, the deletion needs no write and works even on a full disk.
+        // Write a checkpoint whenever a segment has been closed. A segment can be deleted only after a checkpoint has
+        // saved the log's state up to the segment's last record. With the checkpoint already on disk, the deletion
+        // needs no write and works even on a full disk.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
         var kept = SegmentLengths()
         for number in closedSegments where !dead.contains(number) {
@@ -90,9 +91,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Leave `isDirectoryDirty` set (unlike `nextSync()`), although this ticket syncs the directory. A regular sync
-        // may start after this one but finish first. If the flag were cleared, that sync would skip the directory, and
-        // would report new files as durable while a crash could still lose them.
+        // Unlike `nextSync()`, do not clear `isDirectoryDirty`, although the compaction will sync the directory. A
+        // regular sync may start later and still finish first. If the flag were cleared, the regular sync would skip
+        // the directory, and would report new files as durable while a crash could still lose them.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }

@@ -2,8 +2,9 @@ import Model
 
 /// The result of a compaction.
 package struct CompactionSummary: Sendable, Equatable {
-    /// The number of segments that were deleted (`dropped`) and the number that were rewritten (`rewritten`).
+    /// The number of segments that were deleted.
     package var dropped = 0
+    /// The number of segments that were rewritten.
     package var rewritten = 0
     /// The old epochs that this compaction removed from the log's indexes. An epoch lasts from a node's start until
     /// that process exits.
@@ -14,8 +15,8 @@ package struct CompactionSummary: Sendable, Equatable {
 
 extension Log {
     /// Drops the messages that exceed a topic's retention limits, oldest first. In a disk topic, the oldest message is
-    /// the one with the earliest timestamp, and equal timestamps are ordered by origin. In a memory topic, it is the
-    /// message that arrived first.
+    /// the one with the earliest timestamp; ties are broken by the writer (``Origin``). In a memory topic, the oldest
+    /// message is the one that arrived first.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
         enforceRetention(of: definition, at: now)

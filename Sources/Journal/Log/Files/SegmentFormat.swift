@@ -66,7 +66,7 @@ enum SegmentFormat {
         return header + location + checksum(of: location)
     }
 
-    /// The header of a rewritten segment with this total length.
+    /// The header of a rewritten segment. `length` is the segment's total length in bytes.
     static func header(ofLength length: Int) -> [UInt8] {
         header(after: LogLocation(segment: .max, length: length))
     }

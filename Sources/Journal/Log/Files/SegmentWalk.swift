@@ -8,7 +8,7 @@ struct SegmentWalk {
     /// A batch header, a frame or a damaged range.
     enum Found: Equatable {
         case batch(SegmentFormat.BatchHeader, at: Int)
-        /// A record's frame. `record` is the range of the encoded record in the given bytes.
+        /// A record's frame. `record` is the range of the encoded record in the buffer passed to `next(in:)`.
         case frame(sequence: UInt64, position: Int, size: Int, record: Range<Int>)
         case damage(Range<Int>)
     }
@@ -20,8 +20,8 @@ struct SegmentWalk {
     private(set) var unfinished: (position: Int, length: Int)?
 
     /// - Parameters:
-    /// - base: the file position of the first byte.
-    /// - start: the index of the first batch in the bytes.
+    /// - base: the position in the segment file where the buffer passed to `next(in:)` begins.
+    /// - start: the offset in that buffer where the first batch begins.
     init(base: Int, start: Int = 0) {
         self.base = base
         position = start

@@ -96,7 +96,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes a message from the index if it has no duplicates and the log no longer retains it.
+    /// Removes all messages that have no duplicates and that the log no longer retains.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {

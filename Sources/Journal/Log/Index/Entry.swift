@@ -46,16 +46,16 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The columns that are used in searches. A search skips a whole ``PackedBlock`` if the wanted value is outside the
-    /// block's range for that column.
+    /// The positions in `columns` of the fields that entries are searched by. A search skips a whole ``PackedBlock`` if
+    /// the wanted value is outside the block's range for that column.
     enum Column {
         static let expiry = 4
         static let segment = 5
         static let flags = 9
     }
 
-    /// The valid range of each checked column, used to validate entries that are read from a file. The checked columns
-    /// are the sequence number, the offset, and the 32-bit and 8-bit fields.
+    /// The ranges that an entry's columns must be in when the entry is read from a file. Only the sequence number, the
+    /// offset, and the 32-bit and 8-bit fields are checked.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

@@ -9,8 +9,8 @@ struct MessageIndex: Sendable {
     private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Rarely used fields. To save memory, a topic shares the instance in ``Log/emptyIndex`` until it first changes one
-    /// of these fields.
+    /// Rarely used fields. To save memory, topics start out sharing one `Extras` value, which comes from
+    /// ``Log/emptyIndex``. A topic gets its own copy when it first changes one of the fields.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
@@ -51,8 +51,8 @@ struct MessageIndex: Sendable {
     /// Appends a message to the ring buffer and drops the oldest messages while the buffer is over its limit. Returns
     /// whether the message is new, and by how many bytes the ring grew.
     ///
-    /// - Parameter dropped: receives the entry of each dropped message that was stored on disk. Even a memory topic can
-    ///   have messages on disk, if another node created the same topic as a disk topic at the same time.
+    /// - Parameter dropped: receives the entry of each dropped message that was stored on disk. A memory topic can have
+    ///   such messages if two nodes created the topic at the same time, one as a memory topic and one as a disk topic.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -87,8 +87,8 @@ struct MessageIndex: Sendable {
         return cost
     }
 
-    /// Drops the oldest message in the ring buffer. Also drops the topic's messages on disk that arrived before that
-    /// message. Returns the number of bytes freed in the ring buffer.
+    /// Drops the oldest message in the ring buffer, and all of the topic's on-disk messages that arrived even earlier.
+    /// Returns the number of bytes freed in the ring buffer.
     mutating func dropFromRing(into dropped: inout [Entry]) -> Int {
         guard let oldest = ring?.oldest else { return 0 }
         while let number = firstArrived(), partitions[number][0].sequence <= oldest {
@@ -142,7 +142,8 @@ struct MessageIndex: Sendable {
         bytes += UInt64(entry.payloadSize)
         if message.expiry != nil { extras.value.expiring += 1 }
         if let key = message.key, let head = RowHead(record) {
-            // Versions of a row are compared by revision; message ids do not matter.
+            // The message is a version of a table row, so it skips the duplicate check below. The revision decides
+            // which version is visible.
             let superseded = extras.value.rows.merge(
                 head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
             if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
@@ -281,7 +282,7 @@ struct MessageIndex: Sendable {
         return partitions[number][index]
     }
 
-    /// Drops messages, oldest first by (time, origin), while `isExcessive` returns true.
+    /// Drops the oldest message as long as `isExcessive` returns true. Messages are ordered by time, then by origin.
     mutating func dropOldest(into dropped: inout [Entry], while isExcessive: (MessageIndex, Entry) -> Bool) {
         while let number = oldestPartition(), isExcessive(self, partitions[number][0]) {
             dropFirst(of: number, into: &dropped)

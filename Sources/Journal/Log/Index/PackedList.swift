@@ -10,8 +10,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with its range of element numbers. An element number differs from an index: removing
-    /// the first element of the list shifts all indices, but changes no element number.
+    /// The compressed blocks, each with its range of element numbers. An element's number is its index plus
+    /// `packed.lowerBound`. Unlike the index, the number stays the same when the first element of the list is removed.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     /// The element numbers of the list's compressed elements. Elements removed from the front of the list are outside
     /// this range, although the first block may still store them.

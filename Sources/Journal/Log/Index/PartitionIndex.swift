@@ -41,8 +41,9 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on that order. A new entry can be older than the previous
-        // one: if a message duplicates one from another node, it can inherit that message's timestamp.
+        // Keep the times ascending, because searches depend on that order. A new entry can have an earlier time than
+        // the previous entry, because a duplicate message can take its timestamp from the original, which another node
+        // wrote earlier.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -152,8 +153,8 @@ struct PartitionIndex: Sendable {
             })
     }
 
-    /// Binary search: the index of the first entry for which `isAfter` returns true. `isAfter` must return false for
-    /// all earlier entries.
+    /// Binary search: the index of the first entry for which `isAfter` returns true, or `count` if there is none.
+    /// `isAfter` must also return true for all later entries.
     func firstIndex(where isAfter: (Entry) -> Bool) -> Int {
         var low = 0
         var high = count

@@ -1,10 +1,12 @@
 import DequeModule
 
-/// Tracks the memory used by the ring buffers of all memory topics, and chooses the message to drop when it is full.
+/// Tracks the memory used by the ring buffers of all memory topics, and chooses the message to drop when their total
+/// size exceeds the limit.
 ///
-/// If the topics of some owners use more than an eighth of the limit, the largest of these owners loses its oldest
-/// message. So one user cannot displace the messages of all others. If there is no such owner, the oldest message of
-/// all is dropped. So the old messages of many idle owners cannot displace the new messages of a busy one.
+/// Memory is counted per topic owner. If the owner who uses the most memory uses more than an eighth of the limit, that
+/// owner's oldest message is dropped. This stops one user from displacing the messages of all others. Otherwise the
+/// oldest message overall is dropped, so that the old messages of many idle owners cannot displace the new messages of
+/// a busy one.
 package struct RingUsage: Sendable {
     /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
@@ -35,7 +37,7 @@ package struct RingUsage: Sendable {
     private var arrivals = Deque<Arrival>()
     /// Only owners who have messages have an account.
     private var accounts: [String: Account] = [:]
-    /// There are at most about ``shares`` large owners.
+    /// The owners who use more than `limit / shares` bytes each. The list is short: at most about ``shares`` entries.
     private var largeOwners: [String] = []
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0
@@ -55,7 +57,7 @@ package struct RingUsage: Sendable {
         updateLargeOwners(owner, from: used - change, to: used)
     }
 
-    /// Must be called when a ring buffer of `owner` has dropped messages of this size.
+    /// Must be called when a ring buffer of `owner` has dropped messages. `size` is their total size in bytes.
     package mutating func subtract(_ size: Int, owner: String) {
         bytes -= size
         guard let index = accounts.index(forKey: owner) else { return }

@@ -110,9 +110,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // `completeOffset` means that the reader has all of the node's messages up to the end of this entry's epoch
-            // (one run of the node). So report the partition only if the log has also removed a later epoch from its
-            // indexes: the reader may have missed messages there.
+            // `epoch` is the node's newest epoch (run) that the log has removed from its indexes. `completeOffset`
+            // means that the reader has all of the node's messages from the partition's epoch and earlier ones. Such a
+            // reader can have missed removed messages only if `epoch` is later.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -128,8 +128,8 @@ struct PageLimits {
     /// Whether the page may have fewer messages than requested when filling it would take too many disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: the number of messages that the page must have; nil to use the limit of `read`. The page has
-    ///   fewer messages only if no more exist, or if it has reached its size limit.
+    /// - Parameter count: if given, the page gets exactly this many messages, unless fewer exist or the page reaches
+    ///   its size limit first. If nil, the message limit of `read` applies.
     init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil

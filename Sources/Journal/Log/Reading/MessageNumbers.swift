@@ -23,7 +23,8 @@ struct MessageNumbers {
             })
     }
 
-    /// Counts the topic's messages whose local sequence number is at most `sequence`.
+    /// Counts the topic's messages whose local sequence number is at most `sequence`. Messages that were dropped from
+    /// the start of a partition always count.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }

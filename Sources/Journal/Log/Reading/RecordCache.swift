@@ -6,7 +6,7 @@ package struct RecordCache: Sendable {
     /// The cache contains every disk record after this local sequence number.
     package private(set) var floor: UInt64
 
-    /// Creates an empty cache for the records after this local sequence number.
+    /// Creates an empty cache for the records after the local sequence number `sequence`.
     package init(after sequence: UInt64 = 0) {
         floor = sequence
     }

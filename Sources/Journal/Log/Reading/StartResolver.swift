@@ -31,10 +31,10 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// If the topic is a table, a reader's cursor is moved back to this offset when it is ahead. Suppose that a reader
-    /// gets version 5 of a row from another node and then connects to this node, which has only version 4. This node
-    /// may send version 4, overwriting the reader's newer value. Because the cursor was moved back, the reader gets
-    /// version 5 again as soon as this node has it.
+    /// If the topic is a table, a cursor that is ahead of this offset is moved back to it. Suppose that a reader gets
+    /// version 5 of a row from another node and then connects to this node, which has only version 4. This node may
+    /// send version 4, overwriting the reader's newer value. Because the cursor was moved back, the reader gets version
+    /// 5 again as soon as this node has it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
@@ -73,9 +73,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A single cursor entry can mean "the reader has everything from this epoch (one run of a node) and all
-            // earlier ones". Such an entry would make the reader skip rows that reach this node late. So replace it
-            // with one entry per epoch, each set to the last offset that this node knows.
+            // A single cursor entry can state that the reader has everything that a node wrote up to a certain epoch
+            // (one run of the node). Such an entry would make the reader skip rows that reach this node late. So
+            // replace it with one entry per epoch, each set to the last offset that this node knows.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

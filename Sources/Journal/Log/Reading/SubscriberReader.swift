@@ -94,7 +94,7 @@ struct SubscriberReader {
         return page
     }
 
-    /// The partition whose next message has the lowest local sequence number.
+    /// Finds the partition whose next message has the lowest local sequence number, and returns its index in `walks`.
     private func nextWalk() -> Int? {
         var best: Int?
         var least = UInt64.max
@@ -124,7 +124,7 @@ struct SubscriberReader {
 
     /// Whether the reader receives the message. Expired and damaged messages are skipped.
     ///
-    /// If the message is stored more than once, only one copy is delivered:
+    /// If the message is stored more than once, only one copy is delivered (unless `showsCopies` is set):
     ///
     /// - A subscriber receives the copy that arrived first on this node, unless the subscriber has already seen another
     ///   copy.

@@ -80,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets `before` to `sequence` in each damaged part that has no upper bound yet. `sequence` is the local sequence
-    /// number of the first readable record after the damage.
+    /// Notes that the records lost in the most recently found damaged parts came before `sequence`, the local sequence
+    /// number of the next readable record. Changes only the parts whose `before` is still unknown.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }

@@ -17,7 +17,8 @@ extension Log {
         }
     }
 
-    /// Takes recovered records that could not be placed in segment `number`, and offers them to later damaged segments.
+    /// Handles records that peers sent for a repair but that could not be placed in segment `number`. Each is buffered
+    /// for a later damaged segment that may have contained it, if there is one.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             if let later = segment(wanting: record, after: number, isOpen: false) { addFound(record, for: later) }
@@ -26,17 +27,17 @@ extension Log {
 
     private mutating func addFound(_ record: Record, for number: UInt32) {
         let cost = RecordBuffer.cost(of: record)
-        // Limit how much data a peer can make this node buffer. The recovered records used to fit in the damaged parts,
-        // so the limit grows with the size of those parts.
+        // Limit how much data a peer can make this node buffer. The lost records were stored in the segment's damaged
+        // parts, so the limit is based on the size of those parts.
         let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
         guard repairs.damaged[number]!.foundBytes + cost <= room else { return }
         repairs.damaged[number]!.found.append(record)
         repairs.damaged[number]!.foundBytes += cost
     }
 
-    /// Returns the damaged segment that a recovered record belongs to, according to the index. If the index has no
-    /// damaged entry for the record, tries the damaged segments after `last` in order, and returns the first that may
-    /// have contained it.
+    /// Finds the damaged segment in which a record from a peer belongs. If the topic's index lists the record as
+    /// damaged, that entry names the segment. Otherwise the result is the first damaged segment after segment `last`
+    /// that may have contained the record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -153,9 +154,9 @@ extension Log {
             .map(\.element)
     }
 
-    /// Assigns local sequence numbers to recovered records. A record gets its original number if the index still has
-    /// that number. Otherwise it gets an unused number from a damaged part where it may have been stored. Each damaged
-    /// part covers the numbers between the readable records on either side of it.
+    /// Assigns local sequence numbers to the records that peers sent for the repair. A record gets its original number
+    /// if the index still has that number. Otherwise it gets an unused number from a damaged part where it may have
+    /// been stored. For example, a damaged part between the readable records 10 and 14 offers the numbers 11 to 13.
     ///
     /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
     private func arrange(
@@ -186,9 +187,9 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // This damaged part may have fewer unused sequence numbers than there are records that could go into it. A
-            // record can wait if a later part could also take it. So sort the records by their last possible part, and
-            // give numbers to the most urgent ones first.
+            // This damaged part may not have enough unused sequence numbers for all records that could go into it. A
+            // record that a later part could also take can wait. So sort the records by the last part that could take
+            // them, and give out the numbers in that order.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }

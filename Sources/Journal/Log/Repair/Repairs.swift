@@ -86,9 +86,9 @@ package struct RepairCounters: Sendable, Equatable {
     package var recordsRepaired: UInt64 = 0
     /// The number of repaired segments.
     package var segmentsRepaired: UInt64 = 0
-    /// The number of bytes that the scrub (the background check for damage) has checked. `passes` counts how many times
-    /// it has checked the whole log.
+    /// The number of bytes that the scrub (the background check for damage) has checked.
     package var bytesScrubbed: UInt64 = 0
+    /// How many times the scrub has checked the whole log.
     package var passes: UInt64 = 0
 
     package init() {}

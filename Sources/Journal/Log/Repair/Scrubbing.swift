@@ -38,8 +38,8 @@ extension Log {
         }
     }
 
-    /// Completes one step of the scrub (the background check of the segments). Records any damage in `outcome`, and
-    /// advances to the next step.
+    /// Completes one step of the scrub (the background check of the segments). If `outcome` shows new damage, marks the
+    /// segment for examination. Then advances to the next step.
     package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
         guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
             scrubbing.position = 0

@@ -99,9 +99,9 @@ extension ClientConnection {
     /// waiting messages are dropped. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Also drop the frames that this connection would get from a batch shared with other connections. Those frames
-        // are newer than the dropped messages. A client that received the frames would later resume after them, and
-        // would miss the dropped messages.
+        // Newer frames for this client may wait in a batch that is shared with other connections. Move them into the
+        // backlog, so that they are dropped too. If the client received them, it would later resume after them, and
+        // would miss the older, dropped messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

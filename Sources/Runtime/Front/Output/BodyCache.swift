@@ -58,8 +58,8 @@ package struct SharedBody {
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
-    /// The maximum size of the cache: 16 MiB. Both the encoded bodies and their original messages count. Above this
-    /// size, the oldest bodies are dropped. The newest body always stays.
+    /// The maximum size of the cache: 16 MiB. The size includes both the encoded bodies and their original messages.
+    /// Above this size, the oldest bodies are dropped. The newest body always stays.
     package static let byteLimit = 16 << 20
 
     private struct Entry {

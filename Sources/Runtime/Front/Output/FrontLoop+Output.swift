@@ -165,8 +165,8 @@ extension FrontLoop {
 
     // MARK: Descriptors
 
-    /// Replaces a socket's descriptor in ``descriptors`` while direct sends to that socket are not allowed. They are
-    /// not allowed if the connection has queued frames, is closing, or uses TLS.
+    /// The value in ``descriptors`` for a connection whose socket must not be written to directly, because the
+    /// connection has queued frames, is closing, or uses TLS.
     static var noDirectSend: CInt { -1 }
 
     /// Allows fan-out to write directly to a connection's socket. The connection must have no other pending output.

@@ -22,7 +22,7 @@ struct Outbound {
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
     /// The number of writes that the NIO channel has not finished. Direct writes to the socket must wait until it is 0.
-    /// It is not counted if `descriptor` is nil.
+    /// If `descriptor` is nil, there are no direct writes, so the number stays 0.
     var unfinishedWrites = 0
     var isFlushPending = false
     /// Whether the queue's buffers are being passed to the NIO channel right now. Passing a buffer can make the

@@ -69,8 +69,8 @@ package final class SendRing {
         queued.removeAll(keepingCapacity: true)
     }
 
-    /// Sends to all queued sockets with one io_uring call. Sockets that the kernel did not process stay in `queued`,
-    /// and the caller then sends to them one by one.
+    /// Sends to all queued sockets with one io_uring call. Sockets that the kernel did not process keep their
+    /// descriptor in `queued`. The caller then sends to them one by one.
     private func sendTogether(_ bytes: UnsafeRawBufferPointer, _ outcome: (Int, DirectSendOutcome) -> Void) {
         for (index, socket) in queued.enumerated() {
             guard let entry = io_uring_get_sqe(ring) else {

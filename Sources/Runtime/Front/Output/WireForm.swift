@@ -11,8 +11,8 @@ import WebSocket
 /// client's protocol.
 ///
 /// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It reaches the
-/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. Only large messages of this kind
-/// share their encoded body, through the ``BodyCache``.
+/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. If such a message is large,
+/// connections still share its encoded body through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)

@@ -4,9 +4,9 @@ import NIOSSL
 package struct SecuritySettings: Sendable, Equatable {
     /// The certificate chain in PEM format, starting with the node's own certificate.
     package var certificateFile: String
-    /// The certificate authorities that sign client certificates, in PEM format; nil if clients need no certificate.
+    /// The private key of the node's certificate, in PEM format.
     package var keyFile: String
-    /// The certificate authorities for client certificates, in PEM format; nil if clients need none.
+    /// The certificate authorities that sign client certificates, in PEM format; nil if clients need no certificate.
     package var clientAuthorityFile: String?
     /// Whether clients must present a certificate. Default `none`.
     package var clientAuthentication = ClientAuthentication.none

@@ -59,7 +59,7 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// The handler that receives the decrypted bytes. It is set to nil when the first decrypted bytes have reached it,
     /// which means that the handshake is complete.
     private var sniffer: Sniffer?
-    /// The time that TLS has spent on expensive reads and that has not yet been reported to the scheduler.
+    /// The input that is buffered while this connection waits for the scheduler.
     private var held: ByteBuffer?
     /// The time that TLS has spent on expensive reads since this connection last reported its time to the scheduler.
     private var debt = Duration.zero

@@ -113,7 +113,7 @@ final class BusLane {
         isBlocked = false
     }
 
-    /// Sends at most `limit` frames. Returns how many bytes of the queue this has freed, measured before encryption.
+    /// Sends at most `limit` frames. Returns the total unencrypted size of the sent frames, in bytes.
     func send(_ limit: Int, hellos: HelloSealer, counters: inout LinkCounters) -> Int {
         guard let socket, !isBlocked else { return 0 }
         if let hello, !send(hello, over: socket, hellos: hellos, counters: &counters) { return 0 }

@@ -44,7 +44,7 @@ final class BusPort {
     private var connections: [BusConnection] = []
     /// The descriptors to poll: `stop`, the listener, and all connections in order.
     private var descriptors: [pollfd]
-    /// The result of the last poll: connections with data, and whether new connections are waiting.
+    /// The connections that had data in the last poll.
     private var ready: [BusConnection] = []
     private var hasPendingConnections = false
     private var buffer = [UInt8](repeating: 0, count: 256 * 1_024)

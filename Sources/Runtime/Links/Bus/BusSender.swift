@@ -36,10 +36,11 @@ final class BusSender {
         let end: MonotonicTime
     }
 
-    /// Executes the queued commands, and sends a limited number of frames to each peer. Returns nil once the bus is
-    /// closed.
+    /// Executes the queued commands, and sends a limited number of frames to each peer. Returns what to wait for next,
+    /// or nil once the bus is closed.
     ///
-    /// - Parameter ready: the descriptors that became readable during the last pause.
+    /// - Parameter ready: the descriptors that became readable during the last pause. That is how nanomsg signals that
+    ///   a socket can send again.
     func advance(unblocking ready: [Int32]) -> Pause? {
         for lane in lanes.values where ready.contains(lane.pollDescriptor) { lane.unblock() }
         let now = LinkClock.now()
@@ -172,8 +173,8 @@ final class BusSender {
             end: busy.allSatisfy(\.isBlocked) ? deadline : now)
     }
 
-    /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data. To
-    /// detect this, waits until each socket is ready to send again, which means that it holds no more data.
+    /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data. A
+    /// socket holds no more data once it is ready to send again.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

@@ -54,7 +54,8 @@ package struct FrameStream {
         return true
     }
 
-    /// Returns the number of processed bytes; nil if the connection must be closed.
+    /// Calls `frame` for each complete frame in `bytes`. Returns the number of processed bytes; nil if the connection
+    /// must be closed.
     private mutating func cut(
         _ bytes: UnsafeRawBufferPointer, wants: (UnsafeRawBufferPointer, Int) -> Bool,
         frame: (UnsafeRawBufferPointer) -> Void

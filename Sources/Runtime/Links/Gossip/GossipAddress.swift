@@ -35,7 +35,7 @@ struct GossipAddress: Hashable, Sendable {
     /// - Parameters:
     ///   - family: the socket's address family. IPv6 sockets reach IPv4 hosts through mapped addresses (RFC 4291
     ///     §2.5.5.2).
-    ///   - numeric: accepts only numeric addresses, so that the call never blocks.
+    ///   - numeric: whether to accept only numeric addresses. If true, the call never blocks.
     static func resolve(_ hostPort: HostPort, family: Int32, numeric: Bool, passive: Bool = false) -> [GossipAddress] {
         var hints = addrinfo()
         hints.ai_family = family

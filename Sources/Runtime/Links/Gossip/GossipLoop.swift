@@ -54,8 +54,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Set no frame limit. A frame limit would refuse peers whose maximum message size is too large for this node.
-        // Gossip does not need that check, because clients' messages travel only over the bus.
+        // `frameLimit: .max` turns off the check that a peer's largest message fits into this node's frames. Gossip
+        // does not need that check, because clients' messages travel only over the bus.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(

@@ -22,7 +22,7 @@ final class GossipResolver: Sendable {
                 report(hostPort, GossipAddress.resolve(hostPort, family: family, numeric: false))
             }
         }
-        // A lookup cannot be interrupted, and closing must not wait for it.
+        // Detach the thread so that `close()` does not wait for a running lookup, which cannot be interrupted.
         thread.detach()
     }
 

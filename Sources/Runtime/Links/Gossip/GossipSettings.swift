@@ -3,8 +3,8 @@ import Model
 
 /// Limits and timeouts of a gossip socket.
 package struct GossipSettings: Sendable {
-    /// Maximum size of a packet in bytes, before encryption. Default 16 KiB. Most packets fit into a single network
-    /// frame.
+    /// Maximum size of a packet in bytes, before encryption. Default 16 KiB. Most packets are small enough not to be
+    /// fragmented by the network.
     package var packetLimit = 16 * 1024
     /// Maximum size of the send queue in bytes, before encryption. Default 1 MiB.
     package var queueLimit = 1024 * 1024
@@ -47,8 +47,8 @@ package enum GossipError: Error, Equatable, Sendable, CustomStringConvertible {
 package enum GossipEvent: Sendable, Equatable {
     /// There is a session with this peer process. The event is repeated whenever the peer answers a hello.
     case met(NodeID, boot: Boot, at: HostPort)
-    /// A handshake message (hello) was refused, because its sender cannot be a peer of this node. Reported at most once
-    /// per ``GossipSettings/refusalInterval``.
+    /// A handshake message (hello) was refused, probably because the sender is configured differently, for example with
+    /// another cluster key. Reported at most once per ``GossipSettings/refusalInterval``.
     case refused(at: HostPort, DropReason)
     /// An authenticated packet has arrived from a peer.
     case packet(NodeID, boot: Boot, at: HostPort, [UInt8])

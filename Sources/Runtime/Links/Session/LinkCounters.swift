@@ -23,8 +23,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// Data from a peer process with which this node has no session. The peer or this node has restarted.
     case staleBoot
-    /// A handshake message (hello) that was meant for an earlier process of this node, or for an earlier session. The
-    /// hello has arrived late or is a replay.
+    /// A late or replayed handshake message (hello). It answers a hello that this node sent before it restarted, or for
+    /// an earlier session.
     case staleEcho
     /// A handshake message (hello) from a peer whose maximum message size is too large for this node to receive.
     case limitMismatch

@@ -14,8 +14,8 @@ import Model
 /// or wrong, the node answers but stores nothing.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. Gossip allows two sessions per
-/// peer: after the peer restarts, one with its old process and one with the new process. The membership protocol needs
-/// both to find out whether the old process is still running.
+/// peer, so that a restarted peer can have one for its old process and one for its new process. The membership protocol
+/// needs both to find out whether the old process is still running.
 package struct LinkSessions: Sendable {
     /// A session with one process of a node.
     package struct Session: Sendable, Equatable {
@@ -34,7 +34,8 @@ package struct LinkSessions: Sendable {
     package struct Outcome: Equatable, Sendable {
         /// Whether the hello opened a session. If the peer has restarted, the new session may replace the old one.
         package var opened = false
-        /// The hello belongs to an existing session, and shows that the peer knows this node's current process.
+        /// Whether the hello came from a process that already has a session here, and echoed this node's current
+        /// process id (`boot`).
         package var confirmed = false
         /// The session that was ended to make room for the new one, if any. It may be an older session with the same
         /// node, or a session with another node.
@@ -60,7 +61,7 @@ package struct LinkSessions: Sendable {
     private let bound: Int
     private let frameLimit: Int
     /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. If the value is 1, this node also
-    /// refuses handshakes from other processes that use its node id.
+    /// refuses handshakes from other processes that claim to be this node.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -87,7 +88,7 @@ package struct LinkSessions: Sendable {
     /// Number of sessions.
     package var count: Int { sessions.values.reduce(0) { $0 + $1.count } }
 
-    /// Whether messages of this size fit into a frame after encoding and encryption.
+    /// Whether a message of `messageLimit` bytes, once encoded and encrypted, fits into a frame of `frameLimit` bytes.
     package static func fits(messageLimit: Int, frameLimit: Int) -> Bool {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
@@ -165,8 +166,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// Returns the challenge value (ticket) that a peer must send back in its hello. On the bus, a session's ticket
-    /// stays valid when the peer restarts: the new process must send it back to replace the session.
+    /// Returns the challenge value (ticket) that a peer must send back in its hello. On the bus, a restarted peer gets
+    /// the ticket of its old session, and must send that ticket back to replace the session.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -203,9 +204,9 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // There is no need to change `defaultTicket` here. The hello that opens the new session echoes the old
-            // session's challenge value (ticket). That ticket becomes invalid when the old session is removed, so
-            // nobody can replay the hello.
+            // The hello that opens the new session echoes the old session's challenge value (ticket), not
+            // `defaultTicket`. Removing the old session makes that ticket invalid, so nobody can replay the hello.
+            // Unlike `forget`, this path therefore leaves `defaultTicket` unchanged.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -101,7 +101,7 @@ private struct RunProgress {
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
     /// How long to wait for socket events, in milliseconds. With a fixed rate, returns 0 during the last 2 ms before a
-    /// message is due. A wait can last 1 ms longer than requested, so waiting then could delay the message.
+    /// message is due. Otherwise the message could be late, because a wait can last 1 ms longer than requested.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

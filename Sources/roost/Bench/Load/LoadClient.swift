@@ -3,8 +3,8 @@ import WebSocket
 
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
-/// Processing a delivery allocates no memory. The client finds the message's ``Stamp`` by searching for `~`, and
-/// records the delivery in the ledger. Messages must not be split across frames.
+/// Processing a delivery allocates no memory. The client searches the frame for the `~` that starts each message's
+/// ``Stamp`` (its stream and number), and records the delivery in the ledger. Messages must not be split across frames.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -240,7 +240,7 @@ struct LoadTally: Equatable, Sendable {
     var bytes = 0
     /// Connections that had become ready and were later closed by the broker.
     var ended = 0
-    /// Why the most recent connection failure (a close or a refusal) happened.
+    /// The reason given when a connection was last closed or refused.
     var lastEnd = ""
     /// Connection attempts that failed because the broker was overloaded or did not answer.
     var turnedAway = 0

@@ -55,8 +55,8 @@ enum Stamp {
             let hit = memchr(base + position, Int32(tilde), bytes.count - position)
         {
             let byteIndex = hit - UnsafeMutableRawPointer(mutating: base)
-            // The tilde follows the opening quote. The exclamation mark before the closing quote proves that the
-            // message is complete.
+            // A complete message has `~` as its second byte and `!` as its second to last, so they are `size - 3` bytes
+            // apart.
             let last = byteIndex + size - 3
             guard last < bytes.count else { return nil }
             if bytes[last] == end, let word = word(bytes, byteIndex + 1) {

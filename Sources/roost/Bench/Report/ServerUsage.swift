@@ -38,8 +38,8 @@ struct ServerUsage: Equatable, Sendable {
         guard exact == 0, let stat = readFile("/proc/\(process)/stat"), let name = stat.lastIndex(of: ")") else {
             return exact
         }
-        // The process name (field 2) ends at the last `)`, so count the fields from there. `utime` and `stime` are
-        // fields 14 and 15.
+        // The process name (field 2) may contain spaces, so count the fields from its end, which is the last `)`.
+        // `utime` and `stime` are fields 14 and 15.
         let fields = stat[name...].split(separator: " ")
         let ticks = fields.dropFirst(12).prefix(2).compactMap { UInt64($0) }.reduce(0, +)
         return ticks * (1_000_000_000 / UInt64(sysconf(Int32(_SC_CLK_TCK))))
