@@ -41,9 +41,9 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
-    /// How many of a client's messages are processed together, before the connection checks whether it must yield to
-    /// other connections. Default: 512. The limit is needed because one socket read can contain over 10,000 messages.
-    var messagesAtOnce: Int { get }
+    /// Whether a short message can keep ``steps(for:)`` busy for a long time. If so, the connection processes one
+    /// message at a time, and regularly yields to other connections. Default: false.
+    var hasCostlyMessages: Bool { get }
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
@@ -103,7 +103,7 @@ extension Dialect {
 
     package var messageLimit: Int? { nil }
 
-    package var messagesAtOnce: Int { 512 }
+    package var hasCostlyMessages: Bool { false }
 
     package var tracksSubscriptions: Bool { false }
 

@@ -27,8 +27,8 @@ package final class GraphQLConversation: Dialect {
     /// `.none`, because the connection's main session receives no events. Each subscription receives its events in a
     /// separate session (a branch).
     package let encoding = EventEncoding.none
-    /// 1, because a short operation can take a tenth of a second and produce megabytes.
-    package var messagesAtOnce: Int { 1 }
+    /// True, because a short operation can take a tenth of a second and produce megabytes.
+    package var hasCostlyMessages: Bool { true }
 
     private let context: ConversationContext
     private var stage = Stage.opened

@@ -57,7 +57,10 @@ final class WebSocketConnection: DuplexConnection {
 
     /// How many decompressed bytes a connection may process before it yields to other connections: 512 KiB.
     private static let inflatedPerTurn = 524_288
-    /// How long a connection may process messages before it yields to other connections.
+    /// How long a connection with costly messages may process them before it yields to other connections.
+    ///
+    /// Other protocols have no time limit. Their clients may publish and then close the socket without waiting, and
+    /// input that is still postponed at that point is lost.
     private static let timePerTurn = TimeAmount.milliseconds(20)
     private static let turnPause = TimeAmount.milliseconds(1)
 
@@ -65,10 +68,10 @@ final class WebSocketConnection: DuplexConnection {
 
     private func decodeOneTurn(_ bytes: UnsafeRawBufferPointer) {
         var (taken, inflated, noOps) = (0, 0, NoOpMessages())
-        let end = NIODeadline.now() + Self.timePerTurn
+        let end: NIODeadline? = dialect.hasCostlyMessages ? .now() + Self.timePerTurn : nil
         while taken < bytes.count {
-            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver, !mustAwaitReader, taken == 0 || .now() < end
-            else {
+            let isOverdue = taken > 0 && end.map { $0 <= NIODeadline.now() } == true
+            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver, !mustAwaitReader, !isOverdue else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
                 // Connections that are already waiting resume after one `turnPause`. Wait for two, so that they go
@@ -99,14 +102,14 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes, or
-    /// has decoded the protocol's `messagesAtOnce` messages.
+    /// has decoded `eventsAtOnce` messages.
     ///
     /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
     private func decodeFrames(_ bytes: UnsafeRawBufferPointer, _ noOps: inout NoOpMessages) -> Int? {
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
-                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: dialect.messagesAtOnce, into: &events)
+                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: eventsAtOnce, into: &events)
             dispatch(events, &noOps)
             return count
         } catch {
@@ -137,6 +140,9 @@ final class WebSocketConnection: DuplexConnection {
     /// After this many decompressed bytes, decoding pauses until the decoded messages are processed. 64 KiB is the size
     /// of the largest socket read. The pause bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
+    /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
+    /// contain more than 10,000 of them.
+    private var eventsAtOnce: Int { dialect.hasCostlyMessages ? 1 : 512 }
 
     private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {
         guard connection != nil else { return }
