@@ -63,8 +63,8 @@ extension Shard {
         turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
     }
 
-    /// Attaches a number to a new message of a numbered topic. Call this before the topic's latest offsets (`heads`)
-    /// are advanced to include the message.
+    /// Gives a new message its number in this node's order of arrival, which Centrifugo clients use as their offset.
+    /// Call this before the topic's latest offsets (`heads`) are advanced to include the message.
     func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced {
         let partition = item.record.partition(of: message)
         if topics[topic].followerCount > 0, !peers.runs.isEmpty {

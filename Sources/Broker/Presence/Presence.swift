@@ -13,7 +13,7 @@ package struct Presence {
     private let settings: ShardSettings
     /// The topics in which each connection is a member, and its state there.
     private var members: [ConnectionID: [TopicName: PresenceEntry]] = [:]
-    /// The number of entries in `members`.
+    /// How many presence entries `members` holds, in total and for each user.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]

@@ -157,8 +157,8 @@ extension Log {
         return true
     }
 
-    /// Adds a note to the chunk that this log no longer has the records up to `position`. If some of those records may
-    /// still be repaired, adds nothing and returns false.
+    /// Marks the records up to `position` as absent in the chunk, because this log no longer has them. If some of those
+    /// records may still be repaired, adds nothing and returns false.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {

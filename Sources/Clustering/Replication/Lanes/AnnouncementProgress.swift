@@ -26,7 +26,7 @@ package struct AnnouncementProgress {
 
     /// Tracks the delivery of this node's presence set (the clients that are present in topics) to the peer.
     private struct Presence {
-        /// The last version that was queued for the peer or sent to it; 0 for none.
+        /// The newest version that was queued for the peer, even if it has not been sent yet; 0 for none.
         var told: UInt64 = 0
         /// The version that the peer will have once all sent frames arrive.
         var sent: UInt64 = 0
