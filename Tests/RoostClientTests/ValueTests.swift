@@ -154,7 +154,8 @@ struct TokenProviderTests {
     func failure() async throws {
         var options = RoostClient.Options()
         options.token = .provider { throw LoginIsDown() }
-        options.timeout = .seconds(300)  // a busy machine is slow
+        // Other tests can occupy all threads for many minutes, while the timeout runs.
+        options.timeout = .seconds(86_400)
         // There is no node at this address. Without a token, the client does not try to connect.
         let roost = try RoostClient(nodes: ["ws://127.0.0.1:9"], options: options)
         for _ in 0..<2 {
