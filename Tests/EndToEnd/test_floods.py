@@ -33,6 +33,12 @@ def node(tmp_path):
         yield cluster[0]
 
 
+def publish_large(client, topic, count):
+    """Publishes large messages in bursts of four. One frame may create at most 4 MiB of copies."""
+    for _ in range(count // 4):
+        client.ask_for(4, "publish", topicName=[topic] * 4, message=LARGE)
+
+
 def dial(address):
     host, port = address.split(":")
     return socket.create_connection((host, int(port)), LIMIT)
@@ -204,7 +210,7 @@ def test_a_burst_is_encoded_for_a_filtered_subscription_only_as_the_client_reads
     with contextlib.closing(Wire(node, buffer=65_536, token=EVE)) as wire:
         wire.say("subscribe", topicName="news", filters={"EventType": "new-message"}, id=1)
         wire.answer(1)
-        publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+        publish_large(publisher, "news", 24)
         assert node.metric("roost_bytes_sent_total") < 16 * MEBIBYTE
         publisher.publish("news", "next")
         assert [frame["offset"] for frame in itertools.islice(frames(wire), 25)] == list(range(1, 26))
@@ -227,7 +233,7 @@ def test_an_event_stream_holds_back_little_output_while_it_subscribes(node, conn
     create_rooms(node, 1_000)
     publisher = connect_client(node, ANN)
     publisher.create("news")
-    publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+    publish_large(publisher, "news", 24)
     wildcards = ",".join(f"%2B/{number}" for number in range(1, 100))
     with dial(node.front) as client:
         target = f"/events?token={EVE}&since=beginning&topics=news,{wildcards}"
@@ -292,10 +298,12 @@ def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):
     client = connect_client(node, ANN)
     client.create("news")
     client.subscribe("news")
-    client.ask_for(12, "publish", topicName=["news"] * 12, message=LARGE)
-    assert [event["data"] for event in client.take(12)] == [LARGE] * 12
+    last = "y" * 40_000
+    burst = [{"topicName": ["news"] * 5, "message": LARGE}, {"topicName": "news", "message": last}]
+    client.ask("batch", messages=[{"method": "publish", "attributes": each} for each in burst])
+    assert [event["data"] for event in client.take(6)] == [LARGE] * 5 + [last]
     compressed = node.metric("roost_compression_bytes_before_total")
-    assert compressed < 6 * MEBIBYTE
+    assert compressed < 5 * len(LARGE) + len(last)
     client.publish("news", LARGE)
     client.event()
     assert node.metric("roost_compression_bytes_before_total") > compressed + len(LARGE)
@@ -377,7 +385,7 @@ def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node
         events = (frame["event"] for frame in frames(wire))
         send_together(wire, [subscribe])
         assert SUCCEEDED in events
-        owner.ask_for(12, "publish", topicName=[topic] * 12, message=LARGE)
+        publish_large(owner, topic, 12)
         for mask in (127 << 7, permission):
             owner.ask("set-topic-permission", topicName=topic, permission=mask)
         send_together(wire, [subscribe])
@@ -396,7 +404,7 @@ def test_a_congested_client_gets_its_replies_before_it_is_moved(node, connect_cl
     with contextlib.closing(Wire(node, buffer=65_536, token=EVE)) as wire:
         wire.say("subscribe", **subscribe, id="first")
         wire.answer("first")
-        publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+        publish_large(publisher, "news", 24)
         wire.say("publish", topicName="orders", message=1, ack="accepted", id="kept")
         # The node must drop this reply along with the queued messages. Otherwise the cursor in the reply would make the
         # client skip those messages.
