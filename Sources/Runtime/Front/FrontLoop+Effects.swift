@@ -22,9 +22,8 @@ extension FrontLoop {
         case .describe(let id, let topic):
             services.describe(topic) { [port] result in port.run { $0.described(id, result) } }
         case .query(let id, let task):
-            queries[id] = services.query(task, for: queryOwner(of: task)) { [port] result in
-                port.run { $0.queried(id, result) }
-            }
+            let owner = QuotaOwner(user: task.user, address: address(of: task.connection))
+            queries[id] = services.query(task, for: owner) { [port] result in port.run { $0.queried(id, result) } }
         case .resumeQuery(let id): queries[id]?.resume()
         case .cancelQuery(let id): queries.removeValue(forKey: id)?.cancel()
         case .report(let id):
@@ -51,10 +50,6 @@ extension FrontLoop {
             outputMeasured(connection, client.outputState(at: settings.clock().wall))
         case .close(let connection, let code, let reason): close(connection, code, reason)
         }
-    }
-
-    private func queryOwner(of task: QueryTask) -> QueryOwner {
-        task.user.isEmpty ? .address(address(of: task.connection)) : .user(task.user)
     }
 
     private func address(of connection: ConnectionID) -> NetworkAddress? {

@@ -47,7 +47,7 @@ extension Engine: NodeServices {
     }
 
     package func query(
-        _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
+        _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle {
         queries.run(task, for: owner, deliver: deliver)
     }

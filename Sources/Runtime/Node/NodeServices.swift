@@ -25,7 +25,7 @@ package protocol NodeServices: Sendable {
     ///
     /// - Parameter owner: the client whose quota the query uses.
     func query(
-        _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
+        _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
 
     /// Tells the other nodes that an event loop has subscribed to or unsubscribed from memory topics, which are not

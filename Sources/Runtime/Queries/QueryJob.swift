@@ -18,7 +18,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private static let rememberedRows = 10_000
 
     private let task: QueryTask
-    let owner: QueryOwner
+    let owner: QuotaOwner
     let share: QueryShare
     private let service: QueryService
     private let deliver: @Sendable (Result<QueryChunk, Refusal>) -> Void
@@ -58,7 +58,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     }
 
     init(
-        _ task: QueryTask, for owner: QueryOwner, _ share: QueryShare, service: QueryService,
+        _ task: QueryTask, for owner: QuotaOwner, _ share: QueryShare, service: QueryService,
         deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) {
         self.task = task

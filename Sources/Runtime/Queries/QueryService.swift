@@ -19,7 +19,7 @@ package final class QueryService: Sendable {
 
     private struct State {
         var open: [ObjectIdentifier: QueryJob] = [:]
-        var shares: [QueryOwner: QueryShare] = [:]
+        var shares: [QuotaOwner: QueryShare] = [:]
     }
 
     package init(settings: QuerySettings, source: QuerySource, timers: any EventLoop) {
@@ -34,7 +34,7 @@ package final class QueryService: Sendable {
     package var count: Int { state.withLock { $0.open.count } }
 
     func run(
-        _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
+        _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle {
         do throws(Refusal) {
             let job = try open(task, for: owner, deliver: deliver)
@@ -47,7 +47,7 @@ package final class QueryService: Sendable {
     }
 
     private func open(
-        _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
+        _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) throws(Refusal) -> QueryJob {
         let opened: Result<QueryJob, Refusal> = state.withLock { state in
             guard state.open.count < settings.queries else { return .failure(.queryLimit(settings.queries)) }

@@ -158,13 +158,6 @@ final class QueryTurns: Sendable {
     }
 }
 
-/// The owner of a query, for the limits per user.
-package enum QueryOwner: Hashable, Sendable {
-    case user(String)
-    /// A client without a user name, identified by its address if that is known.
-    case address(NetworkAddress?)
-}
-
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget

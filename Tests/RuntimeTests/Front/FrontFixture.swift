@@ -163,7 +163,7 @@ final class LoneNode: NodeServices {
     func removeSchedule(_ id: String) async -> Result<Void, Refusal> { .failure(.scheduleUnknown(id)) }
 
     func query(
-        _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
+        _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle {
         guard task.query.sql.hasPrefix("SELECT 'endless'") else {
             deliver(.failure(.notSupported("no log here")))
