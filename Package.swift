@@ -50,6 +50,7 @@ let package = Package(
         .systemLibrary(name: "CSQLite", pkgConfig: "sqlite3", providers: [.apt(["libsqlite3-dev"])]),
         .systemLibrary(name: "CUring", pkgConfig: "liburing", providers: [.apt(["liburing-dev"])]),
         .systemLibrary(name: "CEpoll"),
+        .systemLibrary(name: "CMalloc"),
 
         // The core modules contain the logic and perform no I/O.
         .target(name: "Model", dependencies: ["COpenSSL", orderedCollections]),
@@ -77,8 +78,8 @@ let package = Package(
         .target(
             name: "Runtime",
             dependencies: nio + [
-                "Assets", "Broker", "Clustering", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "CZlib", "Dialects",
-                "JSON", "Journal", "Model", "WebSocket", deque,
+                "Assets", "Broker", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "CZlib",
+                "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "Hummingbird", package: "hummingbird"),

@@ -85,6 +85,8 @@ data: /var/lib/roost
 
 #limits:
 #  message-bytes: 1048576
+#  # Above this much memory (example), the node closes the connections that use the most. Default: 3/4 of the machine's.
+#  memory-bytes: 6442450944
 #  connections: 100000
 #  connections-per-address: 10000
 #  exempt-addresses: [127.0.0.0/8, "::1/128"]

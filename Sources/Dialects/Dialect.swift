@@ -52,6 +52,10 @@ package protocol Dialect: AnyObject {
     /// meantime, and the handler would wrongly apply the notice to the new subscription.
     var tracksSubscriptions: Bool { get }
 
+    /// The approximate bytes of requests and replies that this handler holds. A node that is short of memory uses the
+    /// number to choose which connections to close. Default 0, for handlers that hold little.
+    var heldBytes: Int { get }
+
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
     /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
@@ -106,6 +110,8 @@ extension Dialect {
     package var hasCostlyMessages: Bool { false }
 
     package var tracksSubscriptions: Bool { false }
+
+    package var heldBytes: Int { 0 }
 
     package var explainsRefusals: Bool { false }
 

@@ -51,6 +51,9 @@ final class Consumer {
 
     var id: ConsumerID { address.id }
 
+    /// The approximate memory of the consumer in bytes, including messages that other connections share.
+    var byteCount: Int { window.byteCount + subscriptions.count * 512 + (reader.cursors.count + steps.count) * 256 }
+
     var isOpen: Bool { if case .open = stage { true } else { false } }
 
     /// Whether the consumer's position is stored.

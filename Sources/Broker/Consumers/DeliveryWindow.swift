@@ -45,6 +45,9 @@ struct DeliveryWindow {
 
     var hasQueued: Bool { !queue.isEmpty }
 
+    /// The approximate memory of the deliveries and their messages in bytes.
+    var byteCount: Int { bytes + deliveries.count * 256 }
+
     /// Whether the window has room to send another delivery. Always true for a group's dispatcher, which checks each
     /// user separately with ``hasRoom(for:)``.
     var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }

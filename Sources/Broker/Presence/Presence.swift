@@ -49,6 +49,11 @@ package struct Presence {
 
     package var announcedCount: Int { counts.total }
 
+    /// The size of a connection's presence states in bytes.
+    func byteCount(of connection: ConnectionID) -> Int {
+        members[connection]?.values.reduce(0) { $0 + $1.state.count } ?? 0
+    }
+
     // MARK: Members
 
     /// Checks the presence options of a subscription. Returns nil if they are allowed.

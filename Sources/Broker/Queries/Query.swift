@@ -85,7 +85,7 @@ package enum QueryParameters: Sendable, Equatable {
     }
 
     /// The approximate memory use in bytes.
-    var size: Int {
+    package var size: Int {
         switch self {
         case .none: 0
         case .positional(let values): values.reduce(0) { $0 + $1.size }

@@ -22,6 +22,13 @@ package struct RunningQueries {
 
     package subscript(id: QueryID) -> RunningQuery? { running[id] }
 
+    /// The approximate memory of a connection's queries in bytes. Each running query counts as 256 KiB.
+    func byteCount(of connection: ConnectionID) -> Int {
+        guard let client = clients[connection] else { return 0 }
+        let runningBytes: Int = client.running.count * 262_144
+        return client.waiting.reduce(runningBytes) { $0 + $1.query.size }
+    }
+
     /// Queues a query for its connection. Call ``next(for:)`` afterwards, because the query may be able to run
     /// immediately.
     package mutating func enqueue(

@@ -48,6 +48,14 @@ package struct RequestRouter {
 
     package var announcedCount: Int { counts.total }
 
+    /// The size of the payloads of a connection's pending requests, in bytes.
+    func byteCount(of connection: ConnectionID) -> Int {
+        guard let client = clients[connection] else { return 0 }
+        var bytes = 0
+        for number in client.asked { bytes += requests[number]?.payload.count ?? 0 }
+        return bytes
+    }
+
     // MARK: Asking
 
     /// Returns nil if the connection may send this request, and the refusal otherwise.

@@ -44,6 +44,13 @@ package struct Session {
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
+    /// The approximate memory of the session in bytes. A subscription takes about 1 KiB, a followed topic about 256
+    /// bytes, and an unanswered request about 512 bytes.
+    var byteCount: Int {
+        let ofSubscriptions = (subscriptions.count + tasks.count) * 1_024 + selectors.size + pendingCursorEntries * 64
+        return MemoryLayout<Session>.stride + ofSubscriptions + feeds.count * 256 + pendingCount * 512
+    }
+
     /// Counts a request whose reply will be sent later.
     mutating func deferReply() { pendingCount += 1 }
 

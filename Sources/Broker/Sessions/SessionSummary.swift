@@ -59,6 +59,19 @@ extension Shard {
         return (session.principal.user, session.subscriptions.count + ofConsumer + more)
     }
 
+    /// Returns a connection's user and the approximate memory of its sessions in bytes, or nil if the connection is
+    /// closed. The memory includes the additional sessions (branches), and messages that other connections share.
+    package func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
+        guard let main = sessions.index(of: connection) else { return nil }
+        var bytes = 0
+        for id in [connection] + branches {
+            guard let index = sessions.index(of: id) else { continue }
+            bytes += sessions[index].byteCount + (consumers[id]?.byteCount ?? 0)
+            bytes += queries.byteCount(of: id) + presence.byteCount(of: id) + requests.byteCount(of: id)
+        }
+        return (sessions[main].principal.user, bytes)
+    }
+
     /// Returns nil if the principal may see the node's metrics and connections, and the refusal otherwise.
     package func refusalOfMonitoring(to principal: Principal) -> Refusal? { access.monitoringRefusal(for: principal) }
 

@@ -48,6 +48,8 @@ package final class GraphQLConversation: Dialect {
         self.context = context
     }
 
+    package var heldBytes: Int { operations.values.reduce(0) { $0 + $1.heldBytes } }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     /// A gate that lets every message type through, even before authentication. This class rejects early messages

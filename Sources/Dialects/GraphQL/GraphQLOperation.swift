@@ -39,6 +39,9 @@ struct GraphQLOperation {
         wantsNotices = arguments.bool("notices")
     }
 
+    /// The approximate memory of the operation in bytes.
+    var heldBytes: Int { plan.size + execution.heldBytes }
+
     var branch: BranchID { BranchID(rawValue: number) }
 
     /// The topic of a presence subscription; `nil` for other operations.

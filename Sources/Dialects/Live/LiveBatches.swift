@@ -17,7 +17,7 @@ struct LiveBatches {
     private var requests: [UInt32: (batch: UInt32, index: Int)] = [:]
     private var lastNumber: UInt32 = 0
     /// The total size of the buffered responses.
-    private var bytes = 0
+    private(set) var bytes = 0
 
     private struct Batch {
         let reference: RequestReference

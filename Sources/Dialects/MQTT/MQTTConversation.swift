@@ -50,6 +50,8 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
+    package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
+
     /// The gate, which normally filters messages until the client has authenticated, lets everything pass. MQTT needs
     /// no such filter: this type refuses all text messages, and the decoder makes sure that CONNECT is the first
     /// packet.

@@ -29,7 +29,7 @@ struct MQTTPublisher {
     /// Actions that wait until the state of the QoS 2 messages is saved. Later messages are queued behind these
     /// actions, to keep the order.
     private var held = Deque<(action: Action, save: UInt64)>()
-    private var heldBytes = 0
+    private(set) var heldBytes = 0
     private var answers = Deque<Answer>()
     /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0

@@ -37,6 +37,9 @@ struct MQTTSession {
     /// Whether further packets must wait for a reply from the broker.
     var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
 
+    /// The size of the client's messages that wait to be published, in bytes.
+    var heldBytes: Int { publisher.heldBytes }
+
     mutating func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {
         case .connect, .disconnect: preconditionFailure("the conversation must handle these packets")

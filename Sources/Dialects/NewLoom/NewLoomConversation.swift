@@ -54,7 +54,7 @@ package final class NewLoomConversation: TranslatingDialect {
     private var isLive = false
     /// Requests queued until the subscription is active.
     private var held: [Request] = []
-    private var heldBytes = 0
+    private var heldRequestBytes = 0
     /// Requests to send to the broker once the current reply has been handled.
     private var requestsToSend: [Request] = []
     /// Publishes awaiting a reply, by request number.
@@ -67,6 +67,8 @@ package final class NewLoomConversation: TranslatingDialect {
             endpoint == .chat ? NewLoomEvents.chat(item) : NewLoomEvents.stream(item)
         }
     }
+
+    package var heldBytes: Int { messages.values.reduce(heldRequestBytes) { $0 + $1.payload.count } }
 
     package var authenticationGate: AuthenticationGate? { nil }
 
@@ -97,11 +99,11 @@ package final class NewLoomConversation: TranslatingDialect {
         case .ping, .close: return [request]
         default: break
         }
-        guard held.count < Self.heldLimit, heldBytes + text.count <= Self.heldByteLimit else {
+        guard held.count < Self.heldLimit, heldRequestBytes + text.count <= Self.heldByteLimit else {
             return [Request(reference: request.reference, command: .refuse(.rateLimited))]
         }
         held.append(request)
-        heldBytes += text.count
+        heldRequestBytes += text.count
         return []
     }
 
@@ -139,6 +141,7 @@ package final class NewLoomConversation: TranslatingDialect {
             isLive = true
             requestsToSend += held
             held = []
+            heldRequestBytes = 0
         }
         switch reply {
         case .pong: return [NewLoomReplies.heartbeat]

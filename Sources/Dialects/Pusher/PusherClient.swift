@@ -28,6 +28,8 @@ struct PusherClient {
         subscriptions = PusherSubscriptions(app: app, report: report)
     }
 
+    var heldBytes: Int { subscriptions.heldBytes }
+
     // MARK: From the client
 
     mutating func steps(for text: [UInt8], at now: WallTime) throws(PusherError) -> [DialectStep] {

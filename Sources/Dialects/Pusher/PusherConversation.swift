@@ -36,6 +36,8 @@ package final class PusherConversation: Dialect {
         version = DialectTable.parameter("protocol", of: query).map(String.init)
     }
 
+    package var heldBytes: Int { client?.heldBytes ?? 0 }
+
     package var encoding: EventEncoding { app?.encoding ?? .none }
 
     package var tracksSubscriptions: Bool { true }
@@ -52,6 +54,7 @@ package final class PusherConversation: Dialect {
     package func closeCode(for code: UInt16, reason: String) -> UInt16 {
         switch code {
         case 1012: PusherCode.reconnect.rawValue
+        case 1013: PusherCode.overCapacity.rawValue
         case 1008: (reason.hasPrefix("no pong") ? PusherCode.pongMissing : .overCapacity).rawValue
         default: code
         }

@@ -51,6 +51,13 @@ struct PusherSubscription {
         (self.app, self.isRepeated) = (app, isRepeated)
     }
 
+    /// The size of the member states and the cached event that wait for the confirmation, in bytes.
+    var heldBytes: Int {
+        guard let setup else { return 0 }
+        let memberBytes: Int = setup.members?.reduce(0) { $0 + $1.state.count } ?? 0
+        return memberBytes + (setup.cache?.found?.payloadCount ?? 0)
+    }
+
     var isConfirmed: Bool { setup == nil }
 
     /// Returns the first command to send to the broker to set up this subscription.

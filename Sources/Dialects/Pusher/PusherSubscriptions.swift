@@ -15,6 +15,8 @@ struct PusherSubscriptions {
         self.report = report
     }
 
+    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.heldBytes } }
+
     subscript(topic: TopicName) -> PusherSubscription? { subscriptions[topic] }
 
     /// Subscribes to a channel that the client is authorized for.

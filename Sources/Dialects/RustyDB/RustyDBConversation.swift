@@ -43,6 +43,8 @@ package final class RustyDBConversation: Dialect {
         self.presubscription = presubscription
     }
 
+    package var heldBytes: Int { queries.bufferedBytes }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     private static let gate = AuthenticationGate(key: "type", allowed: ["auth", "ping"])

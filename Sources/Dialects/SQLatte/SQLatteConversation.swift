@@ -37,6 +37,12 @@ package final class SQLatteConversation: Dialect {
         clock = context.clock
     }
 
+    package var heldBytes: Int {
+        // A waiting query keeps its whole frame in memory. The queries of a batch share one frame, so this can be high.
+        let waitingBytes: Int = waitingQueries.reduce(0) { $0 + $1.data.text.count }
+        return waitingBytes + queries.heldBytes + subscriptions.heldBytes
+    }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     /// The message types that a client may send before it has authenticated. `query` is among them because the first

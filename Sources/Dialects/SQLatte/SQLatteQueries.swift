@@ -27,7 +27,15 @@ struct SQLatteQueries {
         var bytes = 0
         var chunks: UInt64 = 0
         var rows: UInt64 = 0
+
+        var heldBytes: Int {
+            let translationBytes: Int = translation?.count ?? 0
+            return sql.utf8.count + parameters.size + translationBytes + bytes
+        }
     }
+
+    /// The approximate memory of the running queries in bytes.
+    var heldBytes: Int { queries.values.reduce(0) { $0 + $1.heldBytes } }
 
     /// How a query ended, for `query_completed`.
     struct Completion {

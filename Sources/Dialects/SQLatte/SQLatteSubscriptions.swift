@@ -18,6 +18,9 @@ struct SQLatteSubscriptions {
     /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100
 
+    /// The size of the answers that wait for the broker's replies, in bytes.
+    var heldBytes: Int { waiting.values.reduce(0) { $0 + $1.text.count } }
+
     var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
 
     /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.

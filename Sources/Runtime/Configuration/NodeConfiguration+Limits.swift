@@ -6,6 +6,9 @@ extension NodeConfiguration {
     package struct Limits: Sendable, Equatable {
         /// The maximum size of a message; default 1 MiB.
         package var messageBytes = 1 << 20
+        /// Above this much memory in bytes, the node closes the connections that use the most; nil for no limit. The
+        /// default is three quarters of the memory that the process may use.
+        package var memoryBytes: Int? = Limits.defaultMemoryBytes
         /// The maximum number of connections to the node; default 100,000.
         package var connections = 100_000
         /// The maximum number of connections from one address; default 10,000; nil for no limit.
@@ -61,6 +64,7 @@ extension NodeConfiguration {
         /// The highest value that can be configured for `messageBytes`. A message and its headers must fit into one
         /// frame of the protocol between nodes, and a frame holds 2 MiB.
         package static let largestMessage = 1_835_008
+        private static let defaultMemoryBytes = usableMemory() / 4 * 3
         /// The upper bound of all timeouts: a day.
         private static let longestSeconds = 86_400
 
@@ -74,6 +78,7 @@ extension NodeConfiguration {
 
         private mutating func readSizes(_ reader: SettingReader) throws(ConfigurationError) {
             messageBytes = try reader.number(.messageBytes, in: 1_024...Self.largestMessage) ?? messageBytes
+            memoryBytes = try reader.limit(.memoryBytes, in: (32 << 20)...(1 << 50)) ?? memoryBytes
             connections = try reader.number(.connections, in: 1...10_000_000) ?? connections
             connectionsPerAddress =
                 try reader.limit(.connectionsPerAddress, in: 1...10_000_000) ?? connectionsPerAddress

@@ -59,6 +59,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case compression
     case compressionThreshold = "compression-threshold"
     case batchedSends = "batched-sends"
+    case memoryBytes = "limits.memory-bytes"
     case connectionsPerAddress = "limits.connections-per-address"
     case exemptAddresses = "limits.exempt-addresses"
     case upgradesPerSecond = "limits.upgrades-per-second"

@@ -172,6 +172,9 @@ class ClientConnection: ChannelInboundHandler {
     /// The additional sessions of this connection. See ``BranchID``.
     var branchConnections: [ConnectionID] { [] }
 
+    /// The approximate bytes of input and output that the connection holds, apart from its sessions in the broker.
+    var heldBytes: Int { queuedBytes + (backlog?.byteCount ?? 0) + dialect.heldBytes }
+
     /// Called when output is no longer congested.
     func hasRoom() {}
 

@@ -34,6 +34,8 @@ package struct FrontCounters: Equatable, Sendable {
         case idle
         /// Connections closed because the client did not respond.
         case unanswered
+        /// Connections closed because the node was short of memory.
+        case evicted
         /// Connections that negotiated compression.
         case compressing
         /// How many times a message was compressed. A result that several receivers share counts once.

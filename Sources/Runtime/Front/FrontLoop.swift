@@ -140,6 +140,12 @@ package final class FrontLoop {
         shard.load(of: connection, branches: branches)
     }
 
+    func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
+        shard.memory(of: connection, branches: branches)
+    }
+
+    /// The open connections that have no session: HTTP connections, and those whose first request has not arrived.
+    var sessionlessChannels: [any Channel] { channels.values.map(\.channel) }
     var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }

@@ -139,6 +139,15 @@ package struct FrontPort: Sendable {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }
 
+    /// The loop's connections, each with its estimated memory.
+    func evictionCandidates() async -> [EvictionCandidate] { await ask { $0.evictionCandidates() } ?? [] }
+
+    /// Closes connections of this loop to free memory. The loop serves its other clients in between.
+    func evict(_ channels: [any Channel]) async {
+        var rest = channels[...]
+        while !rest.isEmpty { rest = await ask { [rest] loop in loop.evict(rest) } ?? [] }
+    }
+
     /// Returns a refusal if the principal may not see statistics and connections.
     func refusalOfMonitoring(to principal: Principal) async -> Refusal? {
         await ask { $0.refusalOfMonitoring(to: principal) } ?? .draining

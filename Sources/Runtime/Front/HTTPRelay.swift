@@ -30,6 +30,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var isInputClosed = false
     private var requests = 0
     private var responses = 0
+    /// The bytes that were passed to the HTTP side since it last had no unanswered request.
+    private(set) var unansweredBytes = 0
     /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
     private var isPaused = false
     /// Whether the HTTP side has asked for more data while the relay was paused.
@@ -212,6 +214,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     private func passToHTTP(_ bytes: ByteBuffer) {
         hasPassedBytes = true
+        unansweredBytes += bytes.readableBytes
         stream?.receive(bytes)
     }
 
@@ -367,6 +370,7 @@ extension HTTPRelay: HTTPStreamCarrier {
 
     func streamEndedResponse() {
         responses += 1
+        if responses >= requests { unansweredBytes = 0 }
         sendContinue()
         if isPaused, case .relaying = stage {
             isPaused = false

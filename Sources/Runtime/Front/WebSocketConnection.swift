@@ -41,6 +41,10 @@ final class WebSocketConnection: DuplexConnection {
         dialect.messageLimit ?? loop.settings.messageLimit + FrontSettings.envelopeLimit
     }
 
+    override var heldBytes: Int {
+        super.heldBytes + assembler.bufferedByteCount + postponed.count + (assembler.isInflating ? 48 << 10 : 0)
+    }
+
     // MARK: From the client
 
     override func channelRead(context: ChannelHandlerContext, data: NIOAny) {

@@ -72,6 +72,7 @@ extension FrontFigures {
                     ("violation", counters[.violations] - counters[.largeMessages]),
                     ("message_too_large", counters[.largeMessages]), ("unanswered_ping", counters[.unanswered]),
                     ("unauthenticated", shard[.unauthenticated]), ("rate", shard[.excesses]),
+                    ("memory", counters[.evicted]),
                 ].map { Metric.Sample(Double($1), labels: [.init("reason", $0)]) }),
             Metric(
                 "roost_connections_held_total", .counter,

@@ -132,6 +132,9 @@ package enum Node {
             throw failure(error, configuration)
         }
         warn(configuration, logger)
+        let memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports] limit in
+            Task { await MemoryGuard(limit: limit, ports: ports, logger: logger).run() }
+        }
         let hasJoined = try await engine.join(timeout: timeout) { start.isStopRequested }
         if !hasJoined, !start.isStopRequested {
             logger.notice(
@@ -157,6 +160,8 @@ package enum Node {
             case nil: outcome = .stopped
             }
         }
+        memoryGuard?.cancel()
+        await memoryGuard?.value
         let stop = NodeStop(
             front: front, engine: engine, listeners: listeners + mqttListeners, group: group, logger: logger)
         await stop.run(outcome ?? .stopped, window: configuration.drainWindow)

@@ -6,6 +6,12 @@ struct LimitFlags: ParsableArguments {
     @Option(help: ArgumentHelp("Maximum size of a message. (default: 1048576)", valueName: "bytes"))
     var limitsMessageBytes: String?
 
+    @Option(
+        help: ArgumentHelp(
+            "Above this much memory, close the connections that use the most; 0 for no limit. "
+                + "(default: 3/4 of the memory of the machine or container)", valueName: "bytes"))
+    var limitsMemoryBytes: String?
+
     @Option(help: ArgumentHelp("Maximum number of connections to the node. (default: 100000)", valueName: "n"))
     var limitsConnections: String?
 
@@ -113,7 +119,7 @@ struct LimitFlags: ParsableArguments {
             (.firstMessageSeconds, limitsFirstMessageSeconds), (.pingSeconds, limitsPingSeconds),
             (.pongSeconds, limitsPongSeconds), (.idleSeconds, limitsIdleSeconds),
             (.querySeconds, limitsQuerySeconds), (.queryRows, limitsQueryRows), (.queryBytes, limitsQueryBytes),
-            (.queries, limitsQueries),
+            (.queries, limitsQueries), (.memoryBytes, limitsMemoryBytes),
         ]
         var values: [SettingKey: [String]] = [:]
         for (key, value) in single { if let value { values[key] = [value] } }

@@ -95,7 +95,7 @@ struct NodeConfigurationTests {
             (.headFields, "10", "9"), (.headSeconds, "7", "0"),
             (.firstMessageSeconds, "7", "0"), (.pingSeconds, "7", "61"),
             (.graphQLDepth, "7", "61"), (.graphQLComplexity, "500", "99"), (.pongSeconds, "31", "29"),
-            (.idleSeconds, "7", "86401"),
+            (.idleSeconds, "7", "86401"), (.memoryBytes, "100000000", "1000"),
         ])
     func limits(key: SettingKey, good: String, bad: String) throws {
         let name = key.rawValue.dropFirst("limits.".count)

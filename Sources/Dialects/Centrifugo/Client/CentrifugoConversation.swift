@@ -43,6 +43,8 @@ package final class CentrifugoConversation: Dialect {
 
     package var encoding: EventEncoding { outbox.format.encoding }
 
+    package var heldBytes: Int { backlog.bytes + subscriptions.heldBytes }
+
     package var tracksSubscriptions: Bool { true }
 
     /// Accepts frames of up to 64 KiB (Centrifugo's limit) even before authentication, because centrifuge-js puts all

@@ -20,6 +20,9 @@ struct CentrifugoSubscriptions {
         case expired
     }
 
+    /// The size of the recovered publications that wait to be sent, in bytes.
+    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.heldBytes } }
+
     subscript(topic: TopicName) -> CentrifugoSubscription? { subscriptions[topic] }
 
     mutating func add(
@@ -133,7 +136,7 @@ struct CentrifugoBacklog {
     /// group with the key nil waits until `connect` has finished.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
-    private var bytes = 0
+    private(set) var bytes = 0
 
     /// A client that exceeds one of these limits is disconnected.
     private static let countLimit = 2 * CentrifugoFormat.commandLimit

@@ -50,6 +50,10 @@ struct GraphQLExecution: Sendable {
         self.root = root ?? (plan.operation.kind == .mutation ? .mutation : .query)
     }
 
+    /// The approximate memory of the stored replies in bytes. Each reply counts as 64 KiB, because it may be a page of
+    /// history.
+    var heldBytes: Int { replies.count * 65_536 }
+
     /// Stores the broker's reply to the pending command for `path`.
     mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
 

@@ -1,5 +1,6 @@
 import Broker
 import DequeModule
+import Model
 import NIOCore
 
 /// Output that waits until a congested client has read what is already queued.
@@ -33,6 +34,18 @@ final class Backlog {
     /// Whether the loop is writing out the backlog. While this is true, writes go to the socket and are not added to
     /// the backlog again.
     fileprivate(set) var isWriting = false
+
+    /// The approximate size of the waiting output. It includes messages that other connections share.
+    var byteCount: Int {
+        entries.reduce(entries.count * MemoryLayout<Entry>.stride) { count, entry in
+            switch entry {
+            case .notice(.event(let item), _): count + item.record.payloadCount
+            case .notice: count
+            case .bytes(let bytes, _), .reply(let bytes, _): count + bytes.readableBytes
+            case .buffers(let buffers): buffers.reduce(count) { $0 + $1.readableBytes }
+            }
+        }
+    }
 
     /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
     func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }

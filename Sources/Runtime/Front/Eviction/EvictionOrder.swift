@@ -1,0 +1,67 @@
+/// The estimated memory of one connection, and who is responsible for it.
+package struct ConnectionMemory: Sendable {
+    package let owner: QuotaOwner
+    package let address: NetworkAddress?
+    package let bytes: Int
+
+    /// - Parameter user: empty for an anonymous client.
+    package init(user: String, address: NetworkAddress?, bytes: Int) {
+        owner = QuotaOwner(user: user, address: address)
+        (self.address, self.bytes) = (address, bytes)
+    }
+}
+
+/// Chooses the connections that a node closes when it is short of memory.
+///
+/// What counts is the total memory of a connection's user, plus the total memory of its address. So a client cannot
+/// hide by spreading its memory over many connections, many users or many addresses. The largest connections of a user
+/// are closed first.
+package enum EvictionOrder {
+    /// A connection with at least this many bytes counts as large.
+    private static let largeBytes = 64 << 10
+
+    /// Returns the indexes of the connections to close if the node uses `used` bytes, which is more than `limit`. The
+    /// aim is to get a tenth below the limit.
+    package static func choose(among connections: [ConnectionMemory], used: Int, limit: Int) -> [Int] {
+        let excess = used - limit + limit / 10
+        let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
+        guard chosen.isEmpty, used > limit + limit / 8 else { return chosen }
+        // The connections seem to be innocent, but the node is about to run out of memory. An estimate may be far too
+        // low, so close large connections anyway.
+        let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
+        return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
+    }
+
+    /// Returns the indexes of the connections to close, in order.
+    ///
+    /// The result may free less than `excess`. It contains only the worst offenders, because the sizes are estimates.
+    /// The caller must measure the memory again before it closes more connections.
+    ///
+    /// - Parameters:
+    ///   - excess: how many bytes should be freed.
+    ///   - reserve: how many bytes all connections together may keep. If they use less, the shortage has another
+    ///     cause, and closing them would not help.
+    package static func choose(among connections: [ConnectionMemory], freeing excess: Int, reserve: Int) -> [Int] {
+        var owners: [QuotaOwner: Int] = [:]
+        var addresses: [NetworkAddress?: Int] = [:]
+        var scores: [(index: Int, score: Int)] = []
+        // Add up from the smallest connection to the largest. A connection's score is then the memory that its user and
+        // its address still have after their larger connections are closed.
+        for index in connections.indices.sorted(by: { connections[$0].bytes < connections[$1].bytes }) {
+            let connection = connections[index]
+            let ofOwner = owners[connection.owner, default: 0] + connection.bytes
+            let ofAddress = addresses[connection.address, default: 0] + connection.bytes
+            (owners[connection.owner], addresses[connection.address]) = (ofOwner, ofAddress)
+            scores.append((index, ofOwner + ofAddress))
+        }
+        scores.sort { $0.score > $1.score }
+        var left = min(excess, owners.values.reduce(0, +) - reserve)
+        var chosen: [Int] = []
+        for (index, score) in scores {
+            guard left > 0, score > scores[0].score / 2 else { break }
+            chosen.append(index)
+            left -= connections[index].bytes
+        }
+        return chosen
+    }
+}

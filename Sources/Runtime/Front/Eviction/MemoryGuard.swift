@@ -1,0 +1,82 @@
+import CMalloc
+import Logging
+import NIOCore
+
+/// Keeps a node below its memory limit by closing the connections that use the most memory. Redis calls this *client
+/// eviction*.
+///
+/// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
+/// has. The guard acts only if the measured memory of the process is above the limit. It uses estimates only to choose
+/// the connections (``EvictionOrder``). Estimates alone would be too high, because connections share large messages.
+struct MemoryGuard: Sendable {
+    /// The memory limit of the process in bytes.
+    let limit: Int
+    let ports: [FrontPort]
+    let logger: Logger
+
+    /// The fastest growth of memory that the guard expects, in bytes per millisecond (about 2 GB/s). The guard measures
+    /// again before such growth could reach the limit.
+    private static let growthRate = 2 << 20
+    /// The bounds of the time between two measurements, in milliseconds.
+    private static let intervals = 50...2_000
+    private static let warningInterval: Duration = .seconds(60)
+
+    /// Watches the memory until the task is cancelled.
+    func run() async {
+        var nextWarning = ContinuousClock.now
+        while !Task.isCancelled {
+            let resident = Int(clamping: ProcessUsage.memory)
+            let interval = (limit - resident) / Self.growthRate
+            var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
+            if resident > limit {
+                let start = ContinuousClock.now
+                let used = Self.trimHeap()
+                let hasEvicted = used > limit ? await evict(used: used) : false
+                // A check that finds nothing to close would be repeated for ever. Let it use a tenth of the time.
+                if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
+                if used > limit, !hasEvicted, start >= nextWarning {
+                    nextWarning = start + Self.warningInterval
+                    logger.warning(
+                        "the node is above limits.memory-bytes, but its connections use little: give it more memory",
+                        metadata: ["used": "\(used)", "limit": "\(limit)"])
+                }
+            }
+            // A cancellation ends the sleep early, and then the loop.
+            try? await Task.sleep(for: pause)
+        }
+    }
+
+    /// Returns free pages to the system, and measures how many bytes remain in use. Free memory that could not be
+    /// returned does not count, because the node will use it again.
+    private static func trimHeap() -> Int {
+        malloc_trim(0)
+        return min(Int(clamping: ProcessUsage.memory), roost_heap_in_use())
+    }
+
+    /// Closes the connections that use the most memory. Returns false if it has closed none.
+    private func evict(used: Int) async -> Bool {
+        var memory: [ConnectionMemory] = []
+        var places: [(loop: Int, channel: any Channel)] = []
+        for (loop, port) in ports.enumerated() {
+            for candidate in await port.evictionCandidates() {
+                memory.append(candidate.memory)
+                places.append((loop, candidate.channel))
+            }
+        }
+        let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit)
+        guard let first = chosen.first.map({ memory[$0] }) else { return false }
+        var metadata: Logger.Metadata = ["connections": "\(chosen.count)", "limit": "\(limit)"]
+        if case .user(let user) = first.owner { metadata["user"] = "\(user)" }
+        if let address = first.address { metadata["address"] = "\(address)" }
+        logger.warning(
+            "the node is above limits.memory-bytes: it closes the connections that use the most memory",
+            metadata: metadata)
+        await withDiscardingTaskGroup { group in
+            for (loop, port) in ports.enumerated() {
+                let channels = chosen.filter { places[$0].loop == loop }.map { places[$0].channel }
+                group.addTask { await port.evict(channels) }
+            }
+        }
+        return true
+    }
+}

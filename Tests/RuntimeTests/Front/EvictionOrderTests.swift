@@ -1,0 +1,52 @@
+import Runtime
+import Testing
+
+@Suite("A node that is short of memory")
+struct EvictionOrderTests {
+    private func connection(_ user: String, from host: Int, _ bytes: Int) -> ConnectionMemory {
+        ConnectionMemory(user: user, address: NetworkAddress("192.0.2.\(host)"), bytes: bytes)
+    }
+
+    @Test("closes the largest connections of a user first, and no more than it needs")
+    func closesLargestFirst() {
+        let all = [100, 130, 110, 120, 100, 100].map { connection("eve", from: 1, $0) }
+        #expect(EvictionOrder.choose(among: all, freeing: 200, reserve: 0) == [1, 3])
+    }
+
+    @Test(
+        "spares one large connection if another client has spread more memory over many small ones",
+        arguments: ["addresses", "users", "anonymous connections", "connections behind the same proxy"])
+    func findsSpreadMemory(over spread: String) {
+        let small = (1...100).map { number in
+            switch spread {
+            case "addresses": connection("eve", from: number, 10)
+            case "users": connection("eve\(number)", from: 1, 10)
+            case "anonymous connections": connection("", from: 1, 10)
+            default: connection("eve", from: 200, 10)
+            }
+        }
+        let chosen = EvictionOrder.choose(among: [connection("ann", from: 200, 100)] + small, freeing: 300, reserve: 0)
+        #expect(chosen.count == 30 && !chosen.contains(0))
+    }
+
+    @Test("closes only the worst offender at first, even if the estimates say that this is not enough")
+    func distrustsEstimates() {
+        let all = [connection("ann", from: 1, 10), connection("eve", from: 2, 100)]
+        #expect(EvictionOrder.choose(among: all, freeing: 10_000, reserve: 0) == [1])
+    }
+
+    @Test("closes large connections if it is far above its limit, even if they seem to use little in total")
+    func lastResort() {
+        let all = [connection("ann", from: 1, 5_000), connection("eve", from: 2, 1 << 20)]
+        let limit = 8 << 30
+        #expect(EvictionOrder.choose(among: all, used: limit + 1_000, limit: limit).isEmpty)
+        #expect(EvictionOrder.choose(among: all, used: 10 << 30, limit: limit) == [1])
+        #expect(EvictionOrder.choose(among: [all[0]], used: 10 << 30, limit: limit).isEmpty)
+    }
+
+    @Test("closes nothing if its connections are not the cause")
+    func keepsReserve() {
+        #expect(EvictionOrder.choose(among: [connection("ann", from: 1, 100)], freeing: 10_000, reserve: 100).isEmpty)
+        #expect(EvictionOrder.choose(among: [], freeing: 10_000, reserve: 0).isEmpty)
+    }
+}
