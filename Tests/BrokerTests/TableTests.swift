@@ -262,6 +262,18 @@ struct TableTests {
             ])
     }
 
+    @Test("tells the log who reads its history, unless the reader is an admin")
+    func viewer() {
+        let bob = open(0, "bob")
+        let admin = open(1, "root", role: "admin")
+        bench.settle()
+        for client in [bob, admin] {
+            bench.send(.history(Command.History(topic: topic("t"), since: .beginning)), from: client)
+        }
+        let viewers: [String] = bench.reads.map { $0.read.viewer?.user ?? "nobody" }
+        #expect(viewers == ["bob", "nobody"])
+    }
+
     @Test("tells its size only to operators if it has hidden rows")
     func statistics() {
         var sizes: [UInt64] = []

@@ -177,9 +177,12 @@ extension Shard {
             sessions.completeDeferredReply(of: connection)
             return turn.refuse(refusal, connection, reference)
         }
+        var filtered = read
+        let principal = sessions[sessionIndex].principal
+        if !access.isAdmin(principal) { filtered.viewer = principal }
         let id = turn.newRead(for: purpose)
         sessions[sessionIndex].reads.readStarted()
-        turn.emit(.read(id, read))
+        turn.emit(.read(id, filtered))
     }
 
     private func read(

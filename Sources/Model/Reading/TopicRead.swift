@@ -21,6 +21,12 @@ package struct TopicRead: Sendable {
     /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
     /// topic, including old ones, with the last offset that the reader's event loop has seen.
     package var numberedHeads: Cursor?
+    /// The user who gets the result; nil if the reader may see every table row. Applies only to the read mode
+    /// `history`.
+    ///
+    /// The page omits the rows that this user may not read. They count towards ``messageLimit``, which bounds the work.
+    /// They do not count towards ``byteLimit``, because the end of the page would then reveal their size.
+    package var viewer: Principal?
 
     /// What to read, and in which order.
     package enum Mode: Sendable {

@@ -35,7 +35,7 @@ struct Author {
     /// A version of a row.
     mutating func row(
         _ key: String, _ revision: UInt64, _ origin: Origin = .first, topic: TopicName = .news, time: UInt64 = 1_000,
-        payload: String
+        payload: String, readers: RowReaders? = nil
     ) -> Sequenced {
         let partition = origin.partition
         let offset = offsets[topic, default: Cursor()][partition] + 1
@@ -46,7 +46,7 @@ struct Author {
                 Message(
                     topic: topic, generation: 1, offset: offset, event: revision == 1 ? "create" : "update", key: key,
                     publisher: "ann", source: "s1", messageID: nil, expiry: nil, payload: Array(payload.utf8),
-                    row: RowVersion(revision: revision))))
+                    row: RowVersion(revision: revision, readers: readers))))
     }
 
     mutating func creation(

@@ -64,6 +64,34 @@ struct TableTests {
         #expect(storage.reads > before, "the first are read from the disk")
     }
 
+    @Test("ends a page of history at the same place, whatever the size of a hidden row", arguments: [1, 9, 500])
+    mutating func hiddenSize(size: Int) throws {
+        var log = try Log.open(storage).log
+        let ann = RowReaders(users: ["ann"], groups: [])
+        let eve = RowReaders(users: ["eve"], groups: [])
+        let secret = String(repeating: "7", count: size)
+        try log.store([author.creation(kind: .table)])
+        try log.store([
+            author.row("a", 1, payload: "1", readers: ann), author.row("b", 1, payload: "2"),
+            author.row("a", 2, payload: "11111", readers: eve), author.row("b", 2, payload: secret, readers: ann),
+            author.row("c", 1, payload: secret, readers: ann), author.row("d", 1, payload: "22222"),
+        ])
+        for since in [ReadStart.beginning, nil] as [ReadStart?] {
+            for limit in [3, 4] {
+                var read = TopicRead(
+                    topic: .news, generation: 1, mode: .history(since: since, until: nil, before: nil),
+                    messageLimit: limit, byteLimit: 10)
+                read.viewer = Principal(user: "eve", roles: ["user"])
+                let page = try log.read(read, at: .at(2_000)).found()
+                // The two hidden rows count towards the limit on messages.
+                let first: [String] = since == nil ? ["22222"] : ["11111"]
+                let expected: [String] = limit == 3 ? first : ["11111", "22222"]
+                #expect(payloads(page) == expected)
+                #expect(page.more == (limit == 3))
+            }
+        }
+    }
+
     @Test("finds a row by its key unless it is deleted")
     mutating func byKey() throws {
         var log = try table()

@@ -20,6 +20,8 @@ struct RowIndex: Sendable {
     /// The old versions that are still retained, keyed by local sequence number. `by` is the local sequence number of
     /// the newer version that replaced the old one.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
+    /// The readers of each row that has `readers`, keyed by the local sequence number of the row's newest version.
+    private var readersBySequence: [UInt64: RowReaders] = [:]
 
     /// Whether some rows may be hidden from some users. Becomes true when a row version with a list of allowed readers
     /// is added or loaded.
@@ -33,12 +35,23 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
+    /// Whether the message at this local sequence number is the newest version of a row that `viewer` may not read.
+    func isHidden(_ sequence: UInt64, from viewer: Principal) -> Bool {
+        guard let readers = readersBySequence[sequence] else { return false }
+        return !readers.include(viewer)
+    }
+
     /// Adds a version of a row. If the index already has a version of that row, the newer of the two wins, and the
     /// method returns the location of the older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
         if head.readers != nil { isRestricted = true }
-        guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else { return nil }
+        guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {
+            readersBySequence[location.sequence] = head.readers
+            return nil
+        }
         if known.head.rank < head.rank {
+            readersBySequence[known.location.sequence] = nil
+            readersBySequence[location.sequence] = head.readers
             superseded[known.location.sequence] = (known.location.partition, location.sequence)
             return known.location
         }
@@ -70,6 +83,7 @@ struct RowIndex: Sendable {
                 rows[key]!.location.partition = number
             } else {
                 rows[key] = nil
+                readersBySequence[row.location.sequence] = nil
             }
         }
         for (sequence, item) in superseded { superseded[sequence] = numbers[item.partition].map { ($0, item.by) } }
@@ -109,7 +123,9 @@ extension RowIndex {
                 readers: version.readers, former: version.former)
             if head.readers != nil { isRestricted = true }
             let partition = try reader.index(in: 0..<partitions)
-            rows[key] = Row(head: head, location: Location(partition: partition, sequence: try reader.ordinal()))
+            let sequence = try reader.ordinal()
+            rows[key] = Row(head: head, location: Location(partition: partition, sequence: sequence))
+            readersBySequence[sequence] = head.readers
         }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let sequence = try reader.ordinal()

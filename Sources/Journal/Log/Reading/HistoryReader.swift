@@ -4,6 +4,7 @@ import Model
 struct HistoryReader {
     private let topic: MessageIndex
     private let start: Cursor?
+    private let viewer: Principal?
     private let now: WallTime
     private var limits: PageLimits
     /// For each partition, the index of the next message to read. When the reader goes backward, the next message is at
@@ -17,11 +18,14 @@ struct HistoryReader {
     /// - start: where to start reading forward; nil to read the newest messages.
     /// - until: the latest time that a returned message may have.
     /// - before: only messages before this time and origin are returned.
+    /// - viewer: see ``TopicRead/viewer``.
     init(
-        topic: MessageIndex, start: Cursor?, until: WallTime?, before: Stamp?, now: WallTime, limits: PageLimits
+        topic: MessageIndex, start: Cursor?, until: WallTime?, before: Stamp?, viewer: Principal?, now: WallTime,
+        limits: PageLimits
     ) {
         self.topic = topic
         self.start = start
+        self.viewer = viewer
         self.now = now
         self.limits = limits
         end = topic.partitions.map { partition in
@@ -47,11 +51,14 @@ struct HistoryReader {
         while let number = start == nil ? newest() : oldest() {
             let entry = topic.partitions[number][start == nil ? next[number] - 1 : next[number]]
             if isShown(entry) {
-                guard limits.hasRoom(for: entry.payloadSize) else {
+                let isHidden = isHiddenFromViewer(entry)
+                guard limits.hasRoom(for: isHidden ? 0 : entry.payloadSize) else {
                     page.more = true
                     break
                 }
-                if try reader.add(entry) {
+                if isHidden {
+                    limits.countMessage(0)
+                } else if try reader.add(entry) {
                     limits.countMessage(entry.payloadSize)
                 } else {
                     damaged.append((number, entry.sequence))
@@ -98,6 +105,11 @@ struct HistoryReader {
 
     private func isShown(_ entry: Entry) -> Bool {
         !entry.isExpired(at: now) && entry.flags.isDisjoint(with: [.hiddenFromHistory, .damaged])
+    }
+
+    private func isHiddenFromViewer(_ entry: Entry) -> Bool {
+        guard let viewer else { return false }
+        return topic.rows.isHidden(entry.sequence, from: viewer)
     }
 
     private func oldest() -> Int? {

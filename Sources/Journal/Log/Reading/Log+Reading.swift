@@ -45,7 +45,8 @@ extension Log {
         case .history(let since, let until, let before):
             let start = since.map { resolve(start: $0, in: topic, read, at: now).cursor }
             page = try HistoryReader(
-                topic: topic, start: start, until: until, before: before, now: now, limits: PageLimits(read)
+                topic: topic, start: start, until: until, before: before, viewer: read.viewer, now: now,
+                limits: PageLimits(read)
             )
             .page(with: &reader, damaged: &damaged)
             page.reached = appendedThrough
