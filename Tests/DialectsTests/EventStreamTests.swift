@@ -185,6 +185,25 @@ struct EventStreamTests {
         }
     }
 
+    @Test("keeps the client's place in a topic whose subscription is not active yet")
+    func pendingTopic() throws {
+        let (chat, other) = (Cursor([partition: 6]), Cursor([partition: 3]))
+        let first = try stream(["topics": "chat,other"]).get()
+        let seen = try #require(first.live([(name("chat"), chat), (name("other"), other)]))
+        let second = try stream(["topics": "chat,other"], lastEventID: seen).get()
+        let reply = Reply.subscribed(filter("chat"), cursors: [(name("chat"), chat)], recovered: true, missed: 0)
+        _ = second.encode(reply, to: second.initialRequests()[0].reference)
+        let early = try #require(id(in: text(second.ending(of: message("7")))))
+        guard case .subscribe(let subscribe) = try stream(lastEventID: early).get().initialRequests()[0].command,
+            case .recent(let cursors, let time) = subscribe.since
+        else {
+            Issue.record("the id does not say that topics are left out")
+            return
+        }
+        #expect(cursors == [name("chat"): Cursor([partition: 7]), name("other"): other])
+        #expect(time == WallTime(milliseconds: 0))
+    }
+
     @Test("removes the old positions of a topic that was deleted and created again")
     func generations() throws {
         let some = try stream(["topics": "chat"]).get()

@@ -34,6 +34,9 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     private let isForEverything: Bool
     private let since: Command.Since?
     private var positions: EventStreamPositions
+    /// The positions for the ids that are sent while subscriptions are pending; nil afterwards. They begin at `since`,
+    /// and their time does not advance. So a client that disconnects early keeps its place in the pending topics.
+    private var earlyPositions: EventStreamPositions?
     /// The number of pending subscriptions.
     private var waiting: Int
 
@@ -56,6 +59,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         opening = Array("retry: \(request.retryAfter.milliseconds)\n\n".utf8)
         positions = EventStreamPositions(at: request.time)
         waiting = filters.count
+        if waiting > 1, let start = since { earlyPositions = EventStreamPositions.resuming(at: start) }
     }
 
     package var authenticationGate: AuthenticationGate? { nil }
@@ -75,36 +79,54 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         guard let message = item.record.message else { preconditionFailure("only messages are delivered") }
         let partition = item.record.partition(of: message)
         positions.advance(message.topic, partition, to: message.offset, at: item.record.time.wall)
+        earlyPositions?.advance(message.topic, partition, to: message.offset)
         return id
     }
 
     package func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]] {
         switch reply {
         case .subscribed(_, let cursors, _, _):
-            waiting -= 1
-            for (topic, cursor) in cursors { positions.add(topic, at: cursor) }
+            countAnsweredSubscription()
+            for (topic, cursor) in cursors {
+                positions.add(topic, at: cursor)
+                // Replace the client's cursor, because a table may start before it.
+                earlyPositions?.remove(topic)
+                earlyPositions?.add(topic, at: cursor)
+            }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
             // A stream without `topics` also subscribes to `$schedules`. The client did not ask for that topic by name,
             // so a refusal is not reported as an error.
-            waiting -= 1
+            countAnsweredSubscription()
             return []
         case .refused(let refusal):
-            waiting -= 1
+            countAnsweredSubscription()
             return [EventStreamText.event(EventStreamText.error(refusal, topic: reference.method))]
         default: return []
         }
+    }
+
+    private func countAnsweredSubscription() {
+        waiting -= 1
+        if waiting == 0 { earlyPositions = nil }
     }
 
     package func encode(_ notice: Notice) -> [UInt8]? {
         switch notice {
         case .opened: return nil
         case .event(let item): return encoding.encode(item) + ending(of: item)
-        case .gap(let topic, let gap): positions.advance(topic, gap.partition, to: gap.to)
+        case .gap(let topic, let gap):
+            positions.advance(topic, gap.partition, to: gap.to)
+            earlyPositions?.advance(topic, gap.partition, to: gap.to)
         case .cursor(let topic, let cursor):
-            for (partition, offset) in cursor.sorted { positions.advance(topic, partition, to: offset) }
+            for (partition, offset) in cursor.sorted {
+                positions.advance(topic, partition, to: offset)
+                earlyPositions?.advance(topic, partition, to: offset)
+            }
             return id
-        case .subscriptionEnded(let topic, _): positions.remove(topic)
+        case .subscriptionEnded(let topic, _):
+            positions.remove(topic)
+            earlyPositions?.remove(topic)
         case .draining(let delay, _):
             let text = LiveNotices.text(notice, .plain) ?? []
             return EventStreamText.event(text, retryAfter: delay)
@@ -127,7 +149,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     }
 
     /// The `id:` line with the current position, followed by the empty line that ends the event.
-    private var id: [UInt8] { Array("id: \(positions.text(isWhole: waiting == 0))\n\n".utf8) }
+    private var id: [UInt8] {
+        let text: String = earlyPositions?.text(isWhole: false) ?? positions.text(isWhole: waiting == 0)
+        return Array("id: \(text)\n\n".utf8)
+    }
 
     /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {

@@ -52,6 +52,27 @@ struct EventStreamPositions {
         self.time = time
     }
 
+    /// Returns the positions for an id that resumes at `since`. Returns nil if an id cannot express this start.
+    static func resuming(at since: Command.Since) -> EventStreamPositions? {
+        var cursors: [TopicName: Cursor] = [:]
+        var othersAfter = WallTime(milliseconds: 0)
+        switch since {
+        case .cursors(let given): cursors = given
+        case .recent(let given, let time):
+            cursors = given
+            othersAfter = time
+        case .start(let start):
+            switch start {
+            case .beginning: break
+            case .time(let time): othersAfter = time
+            case .last, .cursor: return nil
+            }
+        }
+        var result = EventStreamPositions(at: othersAfter + margin)
+        for (topic, cursor) in cursors { result.add(topic, at: cursor) }
+        return result
+    }
+
     /// Adds the start position of a subscription.
     mutating func add(_ topic: TopicName, at cursor: Cursor) {
         change(topic) { position in
