@@ -1,10 +1,11 @@
 """Compares the memory allocations for each publish, delivery and connection with the committed thresholds."""
 
 import json
-import os
 import shutil
 import struct
 import subprocess
+from collections import namedtuple
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,31 +18,32 @@ THRESHOLDS = json.loads((HERE / "thresholds.json").read_text())
 PUBLISHES = 2_000
 CONNECTIONS = 5_000
 
+Counts = namedtuple("Counts", "allocations bytes_in_use")
+needs_compiler = pytest.mark.skipif(not shutil.which("cc"), reason="counting allocations needs a C compiler (cc)")
+
 pytestmark = [
     pytest.mark.alone,  # other tests would change the node's batch sizes, and thus the count
-    pytest.mark.skipif(not shutil.which("cc"), reason="counting allocations needs a C compiler (cc)"),
+    needs_compiler,
 ]
+
+
+@contextmanager
+def counting_node(folder, *flags, token=None):
+    """Starts a node that counts its allocations. Yields the node, and a function that returns its `Counts`."""
+    library, counter = folder / "count.so", folder / "count"
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, HERE / "count.c"], check=True)
+    counter.write_bytes(bytes(16))
+    cluster = Cluster(1, *flags, token=token)
+    cluster[0].environment.update(LD_PRELOAD=str(library), ALLOCATION_COUNT=str(counter))
+    with cluster:
+        yield cluster[0], lambda: Counts(*struct.unpack("=qq", counter.read_bytes()))
 
 
 @pytest.fixture(scope="module")
 def counted(tmp_path_factory):
     """A node that counts its allocations, and a function that returns the count."""
-    folder = tmp_path_factory.mktemp("allocations")
-    library, counter = folder / "count.so", folder / "count"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, HERE / "count.c"], check=True)
-    counter.write_bytes(bytes(8))
-    before = dict(os.environ)
-    os.environ.update(LD_PRELOAD=str(library), ALLOCATION_COUNT=str(counter))
-    cluster = Cluster(1)
-    try:
-        try:
-            cluster.__enter__()
-        finally:
-            os.environ.clear()
-            os.environ.update(before)
-        yield cluster[0], lambda: struct.unpack("=Q", counter.read_bytes())[0]
-    finally:
-        cluster.__exit__()
+    with counting_node(tmp_path_factory.mktemp("allocations")) as (node, counts):
+        yield node, lambda: counts().allocations
 
 
 def load(node, subscribers, messages, in_flight):

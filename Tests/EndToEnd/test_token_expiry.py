@@ -1,11 +1,14 @@
 """A token can expire at any time: in the year 9999, or while the node is answering a request."""
 
+import http.client
 import time
+from contextlib import closing
 
 import pytest
 
-from cluster import Cluster
+from cluster import LIMIT, Cluster
 from live import live
+from test_allocations import counting_node, needs_compiler
 from test_sql import publish
 from tokens import auth_flags, token
 
@@ -50,3 +53,27 @@ def test_graphql_fields_get_only_their_own_answers_if_the_token_expires_meanwhil
         answers = answer.get("data") or {}
         assert {alias: value for alias, value in answers.items() if value not in (None, expected[alias])} == {}
         lifetime *= 1.25
+
+
+@needs_compiler
+def test_requests_with_an_expiring_token_leave_nothing_in_memory(tmp_path):
+    requests = 3_000
+    headers = {"Authorization": "Bearer " + token("ann", ["user"], lifetime=12 * 3_600)}
+    with counting_node(tmp_path, *auth_flags(tmp_path), token=token("root", ["admin"])) as (node, counts):
+        publish(node, "news", [])
+        with closing(http.client.HTTPConnection(node.front, timeout=LIMIT)) as client:
+
+            def bytes_in_use():
+                client.request("GET", "/api/v1/topics/news", headers=headers)
+                answer = client.getresponse()
+                assert answer.status == 200, answer.read()
+                answer.read()
+                return counts().bytes_in_use
+
+            samples = [bytes_in_use() for _ in range(requests + 500)]
+    assert samples[0] > 0, "the library counts bytes"
+    # The smallest of many samples excludes the memory that the node needs only for a moment. The first requests fill
+    # its caches.
+    each = (min(samples[-250:]) - min(samples[250:500])) / requests
+    print(f"{each:.1f} bytes for each request")
+    assert each < 32, f"each request left {each:.0f} bytes in memory"
