@@ -9,6 +9,7 @@ import pytest
 
 from cluster import Cluster, eventually
 from live import LIMIT, connect, live
+from schedule_log import write_removed_schedules
 from test_command_line import output_of, roost
 from tokens import auth_flags, token
 
@@ -213,6 +214,35 @@ def test_a_restricted_token_cannot_act_through_the_schedule_of_another_user(guar
     publish = {"name": "p", "interval": 3_600_000, "publish": {"topic": "private", "message": 1}}
     assert guarded.call("PUT", f"/api/v1/schedules/{ident}", publish, restricted)[0] == 403
     assert guarded.call("DELETE", f"/api/v1/schedules/{ident}", token=restricted)[0] == 200
+
+
+def create_as(node, user):
+    """Tries to create a schedule. Returns the status and the response."""
+    schedule = {"name": "q", "interval": 3_600_000, "query": {"sql": "SELECT 1"}}
+    return node.call("POST", "/api/v1/schedules", schedule, token(user, roles=["user"]))
+
+
+def test_one_user_can_use_up_only_a_share_of_the_schedule_ids(tmp_path):
+    cluster = Cluster(1, *auth_flags(tmp_path), token=token("root", roles=["admin"]))
+    node = cluster[0]
+    write_removed_schedules(node, "eve", 9_999)
+    with cluster:
+        status, answer = create_as(node, "eve")
+        assert status == 201, answer
+        assert node.call("DELETE", f"/api/v1/schedules/{answer['data']['id']}")[0] == 200
+        status, answer = create_as(node, "eve")
+        assert status == 429, "one user got more than 10,000 schedule ids"
+        assert "you have had 10000 schedules within 30 days" in answer["error"]["message"]
+        assert create_as(node, "ann")[0] == 201
+
+
+def test_removed_schedules_do_not_use_up_the_ids_of_the_cluster_forever(tmp_path):
+    cluster = Cluster(1, *auth_flags(tmp_path), token=token("root", roles=["admin"]))
+    write_removed_schedules(cluster[0], "eve", 100_000, days_ago=31)
+    with cluster:
+        for user in ("ann", "eve"):
+            status, answer = create_as(cluster[0], user)
+            assert status == 201, answer["error"]["message"]
 
 
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
