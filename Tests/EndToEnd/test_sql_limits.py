@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from bystanders import cpu_seconds
+from bystanders import MEBIBYTE, cpu_seconds, memory
 from cluster import LIMIT, Cluster, eventually
 from test_sql import PAYMENTS, ask, conversation, lenses, publish
 from tokens import auth_flags, token
@@ -128,6 +128,38 @@ def test_a_live_query_has_limits_for_rows_and_memory(guarded, sql, words):
     heard = conversation(guarded, {"sql": sql, "live": True}, compression=None)
     assert [each["type"] for each in heard[-2:]] == ["ERROR", "END"] and words in heard[-2]["data"], heard[-2:]
     assert guarded.process.poll() is None
+
+
+def live_frames(node, sql):
+    """Yields the frames of a live query as they arrive, so that a test can fail although the query never ends."""
+    connection, text = lenses(node, {"sql": sql, "live": True}, compression=None, close_timeout=0)
+    with connection:
+        connection.send(text)
+        while (frame := json.loads(connection.recv(LIMIT)))["type"] != "END":
+            yield frame
+
+
+def test_an_endless_live_query_is_stopped_before_it_fills_the_memory():
+    # A busy machine could reach the default time limit first.
+    with Cluster(1, "--limits-query-seconds", str(LIMIT)) as cluster:
+        node = cluster[0]
+        before = memory(node)
+        # Each row has 1 MB and is unique. A live query keeps such rows to compare them with those of its next run.
+        for frame in live_frames(node, ENDLESS + "SELECT hex(zeroblob(500000)) || i FROM n"):
+            growth = (memory(node) - before) // MEBIBYTE
+            # A query may use 64 MiB.
+            assert growth < 192, f"the node has grown by {growth} MiB, and the query still runs"
+        assert frame["type"] == "ERROR" and "more memory than allowed" in frame["data"], frame
+        assert ask(node, "SELECT 1")[1] == [[1]]
+
+
+def test_the_row_limit_of_the_node_applies_to_a_live_query():
+    with Cluster(1, "--limits-query-rows", "100") as cluster:
+        rows = 0
+        for frame in live_frames(cluster[0], ENDLESS + "SELECT i FROM n"):
+            rows += frame["type"] == "RECORD"
+            assert rows <= 100, "the query has exceeded the row limit of the node"
+        assert (rows, frame["type"]) == (100, "SENTINEL"), frame
 
 
 def test_open_cursors_count_towards_the_memory_of_a_query(guarded):
