@@ -178,7 +178,7 @@ struct ScheduleTests {
         #expect(registry.limit(metBy: later, isOfAdmin: false) == nil)
     }
 
-    @Test("that is created and removed repeatedly uses up only its user's limit")
+    @Test("that is created and removed repeatedly uses up only its user's limit, also after a restart")
     func share() throws {
         var registry = Registry()
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 7))
@@ -193,6 +193,14 @@ struct ScheduleTests {
             creator: Principal(user: "somebody else", roles: []), created: one.created)
         #expect(registry.limit(metBy: one, isOfAdmin: false) == .idsOfUser)
         #expect(registry.limit(metBy: other, isOfAdmin: false) == nil)
+        var writer = ByteWriter()
+        registry.encode(into: &writer, withDepartures: true, withSchedules: true)
+        var reader = ByteReader(writer.bytes)
+        let restored = try Registry.decode(from: &reader, withDepartures: true, withSchedules: true)
+        try reader.requireEnd()
+        #expect(restored == registry && restored.liveSchedules.isEmpty)
+        #expect(restored.limit(metBy: one, isOfAdmin: false) == .idsOfUser)
+        #expect(restored.limit(metBy: other, isOfAdmin: false) == nil)
     }
 
     @Test("is the same in every registry, in any order of its changes, and stays removed")

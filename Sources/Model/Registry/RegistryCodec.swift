@@ -97,10 +97,12 @@ extension Registry {
             departure.stamp.encode(into: &writer)
         }
         guard withSchedules else { return }
-        writer.varint(UInt64(schedules.count))
+        writer.varint(UInt64(schedules.reduce(0) { $0 + $1.value.checkpointChanges(id: $1.key).count }))
         for (id, entry) in schedules.sorted(by: { $0.key < $1.key }) {
-            entry.snapshotChange(id: id).encode(into: &writer)
-            entry.stamp.encode(into: &writer)
+            for change in entry.checkpointChanges(id: id) {
+                change.encode(into: &writer)
+                entry.stamp.encode(into: &writer)
+            }
         }
         guard withPurges else { return }
         let purges = purges

@@ -140,4 +140,16 @@ package struct ScheduleEntry: Equatable, Sendable {
 
     /// The change from which a node can rebuild this entry: the schedule's creation or its removal.
     package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
+
+    /// The changes from which a node can rebuild this entry together with its ``user``.
+    ///
+    /// The format of a removal has no field for the user. So a placeholder creation follows the removal and names the
+    /// user. Older builds can read this too. The placeholder never runs, because a removal overrides every creation.
+    func checkpointChanges(id: String) -> [ScheduleChange] {
+        guard schedule == nil, let user else { return [snapshotChange(id: id)] }
+        let placeholder = Schedule(
+            id: id, name: "", timing: .interval(Schedule.intervals.lowerBound), action: .query(sql: "", parameters: []),
+            creator: Principal(user: user, roles: []), created: WallTime(milliseconds: 0))
+        return [.removed(id: id), .created(placeholder)]
+    }
 }
