@@ -164,6 +164,8 @@ struct ScheduleTests {
         for number in 1...Schedule.userLimit { merge(.created(try Self.schedule("\(number)", .interval(.seconds(5))))) }
         #expect(registry.limit(metBy: one, isOfAdmin: false) == .ofUser)
         #expect(registry.limit(metBy: one, isOfAdmin: true) == nil)
+        #expect(registry.limit(metBy: one, isOfAdmin: false, replacing: "1") == nil)
+        #expect(registry.limit(metBy: one, isOfAdmin: false, replacing: "unknown") == .ofUser)
         merge(.removed(id: "1"))
         #expect(registry.limit(metBy: one, isOfAdmin: false) == nil)
         for number in Schedule.userLimit + 1...Schedule.limit + 1 {
@@ -201,6 +203,24 @@ struct ScheduleTests {
         #expect(restored == registry && restored.liveSchedules.isEmpty)
         #expect(restored.limit(metBy: one, isOfAdmin: false) == .idsOfUser)
         #expect(restored.limit(metBy: other, isOfAdmin: false) == nil)
+    }
+
+    @Test("counts once for its user, even if its changes arrive twice and its removal arrives first")
+    func repeatedChanges() throws {
+        var registry = Registry()
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 7))
+        let stamp = Stamp(time: HybridTime(milliseconds: 1, counter: 0), origin: origin)
+        let one = try Self.schedule("one", .interval(.seconds(5)))
+        for number in 1...Schedule.userIDLimit {
+            if number == Schedule.userIDLimit { #expect(registry.limit(metBy: one, isOfAdmin: false) == nil) }
+            let schedule = try Self.schedule("\(number)", one.timing)
+            for _ in 1...2 {
+                registry.merge(.removed(id: schedule.id), stamp: stamp)
+                registry.merge(.created(schedule), stamp: stamp)
+            }
+        }
+        #expect(registry.limit(metBy: one, isOfAdmin: false) == .idsOfUser)
+        #expect(registry.liveSchedules.isEmpty)
     }
 
     @Test("is the same in every registry, in any order of its changes, and stays removed")

@@ -13,6 +13,7 @@ package struct Registry: Equatable, Sendable {
     package private(set) var departed: [NodeID: Departure]
     /// All schedules by id, including removed ones.
     package private(set) var schedules: [String: ScheduleEntry] = [:]
+    private var scheduleUsage = ScheduleUsage()
     private var groupLists = GroupLists()
 
     /// The name that a node announced in its ``MemberRecord``, and the stamp of that record.
@@ -83,14 +84,18 @@ package struct Registry: Equatable, Sendable {
     /// Merges a change of a schedule. Returns whether it changed anything.
     @discardableResult
     package mutating func merge(_ change: ScheduleChange, stamp: Stamp) -> Bool {
-        if schedules[change.id] != nil { return schedules[change.id]!.merge(change, stamp: stamp) }
-        schedules[change.id] = ScheduleEntry(change, stamp: stamp)
-        return true
+        let known = schedules[change.id]
+        var entry = known ?? ScheduleEntry(change, stamp: stamp)
+        let isNews = entry.merge(change, stamp: stamp)
+        // Store the entry even if the change is no news, because the entry may have learned its user.
+        schedules[change.id] = entry
+        scheduleUsage.replace(known, by: entry, id: change.id)
+        return isNews || known == nil
     }
 
     /// All existing schedules, sorted by creation time.
     package var liveSchedules: [Schedule] {
-        schedules.values.compactMap(\.schedule)
+        scheduleUsage.liveIDs.compactMap { schedules[$0]?.schedule }
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
@@ -102,20 +107,17 @@ package struct Registry: Equatable, Sendable {
     package func limit(
         metBy schedule: Schedule, isOfAdmin: Bool, replacing replaced: String? = nil
     ) -> Schedule.Limit? {
-        let oldest = schedule.created.milliseconds - Schedule.idMemory.milliseconds
-        var (live, ids, ownLive, ownIDs) = (0, 0, 0, 0)
-        for (id, entry) in schedules where entry.schedule != nil || entry.stamp.time.wall.milliseconds > oldest {
-            let isLive = entry.schedule != nil && id != replaced
-            let isOwn = entry.user == schedule.creator.user
-            ids += 1
-            if isLive { live += 1 }
-            if isOwn { ownIDs += 1 }
-            if isLive, isOwn { ownLive += 1 }
+        let oldest = WallTime(milliseconds: schedule.created.milliseconds - Schedule.idMemory.milliseconds)
+        let (cluster, own) = (scheduleUsage.cluster, scheduleUsage.counts(of: schedule.creator.user))
+        var (live, ownLive) = (cluster.live, own.live)
+        if let replaced, let old = schedules[replaced]?.schedule {
+            live -= 1
+            if old.creator.user == schedule.creator.user { ownLive -= 1 }
         }
         if live >= Schedule.Limit.ofCluster.count { return .ofCluster }
         if !isOfAdmin, ownLive >= Schedule.Limit.ofUser.count { return .ofUser }
-        if !isOfAdmin, ownIDs >= Schedule.Limit.idsOfUser.count { return .idsOfUser }
-        return ids >= Schedule.Limit.ids.count ? .ids : nil
+        if !isOfAdmin, own.ids(since: oldest) >= Schedule.Limit.idsOfUser.count { return .idsOfUser }
+        return cluster.ids(since: oldest) >= Schedule.Limit.ids.count ? .ids : nil
     }
 
     /// All entries, sorted by topic name.

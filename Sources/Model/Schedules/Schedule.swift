@@ -33,8 +33,8 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
     /// counts towards these limits for another 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. Even after this time,
-    /// a new schedule cannot reuse the removed schedule's id.
+    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days, from the start of the
+    /// hour of its removal. Even after this time, a new schedule cannot reuse the removed schedule's id.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {

@@ -1,0 +1,53 @@
+/// Counts the schedules of the cluster and of each user, so that checking a limit need not visit every id ever used.
+struct ScheduleUsage: Equatable, Sendable {
+    /// The ids of the existing schedules.
+    private(set) var liveIDs: Set<String> = []
+    private(set) var cluster = Counts()
+    private var users: [String: Counts] = [:]
+
+    /// The numbers of existing and of removed schedules.
+    struct Counts: Sendable {
+        private(set) var live = 0
+        /// The number of removed schedules by the hour of their removal. It grows by at most one entry an hour.
+        private var removals: [Int64: Int] = [:]
+
+        /// The number of ids in use: those of existing schedules, and those removed in a later hour than `time`.
+        func ids(since time: WallTime) -> Int {
+            let oldest = Self.hour(of: time)
+            var total = live
+            for (hour, count) in removals where hour > oldest { total += count }
+            return total
+        }
+
+        fileprivate mutating func count(_ entry: ScheduleEntry, _ change: Int) {
+            if entry.schedule != nil {
+                live += change
+            } else {
+                removals[Self.hour(of: entry.stamp.time.wall), default: 0] += change
+            }
+        }
+
+        private static func hour(of time: WallTime) -> Int64 { time.milliseconds / 3_600_000 }
+    }
+
+    /// Always true. The counts follow from the entries, which the registry compares without their users.
+    static func == (left: ScheduleUsage, right: ScheduleUsage) -> Bool { true }
+
+    func counts(of user: String) -> Counts { users[user] ?? Counts() }
+
+    /// Updates the counts after the entry of `id` has changed. `old` is nil if the id is new.
+    mutating func replace(_ old: ScheduleEntry?, by new: ScheduleEntry, id: String) {
+        if let old { count(old, -1) }
+        count(new, 1)
+        if new.schedule == nil {
+            liveIDs.remove(id)
+        } else {
+            liveIDs.insert(id)
+        }
+    }
+
+    private mutating func count(_ entry: ScheduleEntry, _ change: Int) {
+        cluster.count(entry, change)
+        if let user = entry.user { users[user, default: Counts()].count(entry, change) }
+    }
+}
