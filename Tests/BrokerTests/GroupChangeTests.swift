@@ -17,6 +17,32 @@ extension GroupTests {
         return (bench, member)
     }
 
+    @Test("refuse a member whose stream was replaced by a table while it waited", arguments: [false, true])
+    func replacedByTable(acknowledges: Bool) {
+        let bench = bench()
+        bench.create("work")
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        bench.send(.follow("work", group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: client)
+        _ = bench.ledger.destroyTopic(topic("work"), authorizedBy: nil)
+        bench.create("work", kind: .table)
+        bench.replicate()
+        _ = bench.announced()
+        bench.settle()
+        #expect(bench.lines(client).map { $0.prefix(22) } == ["refused NOT_SUPPORTED:"])
+    }
+
+    @Test("remove a member when a concurrent creation turns its stream into a table")
+    func mergedIntoTable() {
+        let bench = bench()
+        bench.create("work")
+        let member = join(bench, 0)
+        _ = bench.lines(member.client)
+        bench.ledger.createEarlier(topic("work"), durability: .disk, kind: .table)
+        bench.deliver()
+        #expect(bench.lines(member.client).contains { $0.contains("NOT_SUPPORTED") })
+    }
+
     @Test("give out what a node has left that is gone, and nothing of one that lives")
     func takeover() {
         let peer = TestLedger.origin(2)

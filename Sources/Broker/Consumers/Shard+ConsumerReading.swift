@@ -69,6 +69,8 @@ extension Shard {
     }
 
     private func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
+        // A group does not check who may read a row. A stream can hold rows if it was created concurrently as a table.
+        if consumer.key.isGroup, item.record.message?.row != nil { return nil }
         guard let sessionIndex = session(of: consumer), let message = item.record.message else { return item }
         switch visibility(of: item, message, sessionIndex) {
         case .shown: return item

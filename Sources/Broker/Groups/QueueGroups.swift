@@ -180,7 +180,8 @@ package struct QueueGroups {
         dispatchers[key]!.readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
-        guard !item.isLost, !item.isSilent || item.isEarlierCopy,
+        // A group does not check who may read a row, so no row may reach its members or its dead letters.
+        guard message.row == nil, !item.isLost, !item.isSilent || item.isEarlierCopy,
             !dispatchers[key]!.skipped.contains(message.offset, of: partition),
             !key.acknowledges || !records.isSettled(message.offset, of: partition, key)
         else { return }

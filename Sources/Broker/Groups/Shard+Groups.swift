@@ -69,27 +69,9 @@ extension Shard {
                     + "position in the topic")
         }
         guard let topic = topics.index(of: name) else { return .topicUnknown(name) }
-        if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
-        if topics[topic].definition.kind == .table {
-            return .notSupported(
-                "topic \"\(name)\" is a table: \"group\" works only with streams")
-        }
+        if let refusal = memberRefusal(sessionIndex, topic, acknowledges: options.acknowledges) { return refusal }
         let key = GroupKey(name, options)
         if options.acknowledges {
-            if topics[topic].definition.durability == .memory {
-                return .notSupported(
-                    "topic \"\(name)\" is kept in memory, so its messages cannot be redelivered: "
-                        + "use \"group\" without \"ack\"")
-            }
-            guard !name.isSystem else {
-                return .notSupported("topic \"\(name)\" is a system topic: use \"group\" without \"ack\"")
-            }
-            guard name.deadLetters != nil else {
-                return .notSupported(
-                    "the topic name has \(name.text.utf8.count) bytes; with \"group\" and \"ack\" it may have at most "
-                        + "\(TopicName.maximumLengthWithDeadLetters), because dead letters go to "
-                        + "\"\(TopicName.deadLetterPrefix)\" followed by the name")
-            }
             let principal = sessions[sessionIndex].principal
             let isManager = access.refusal(of: .manage, on: name, topics[topic].definition, for: principal) == nil
             let refusal = groups.refusal(
@@ -98,6 +80,34 @@ extension Shard {
         }
         let announced = announcedCount(for: sessions[sessionIndex].principal.user)
         return memberships.refusal(name, sessions[sessionIndex].connection, announced: announced)
+    }
+
+    /// Returns the reason why a session cannot be a group member in a topic as it is now; nil if it can.
+    ///
+    /// Call this again after every wait. In the meantime, the topic may have been changed or replaced.
+    func memberRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex, acknowledges: Bool) -> Refusal? {
+        if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
+        guard let definition = topics[ifKnown: topic]?.definition else { return nil }
+        let name = definition.name
+        guard definition.kind == .stream else {
+            return .notSupported("topic \"\(name)\" is a table: \"group\" works only with streams")
+        }
+        guard acknowledges else { return nil }
+        if definition.durability == .memory {
+            return .notSupported(
+                "topic \"\(name)\" is kept in memory, so its messages cannot be redelivered: "
+                    + "use \"group\" without \"ack\"")
+        }
+        guard !name.isSystem else {
+            return .notSupported("topic \"\(name)\" is a system topic: use \"group\" without \"ack\"")
+        }
+        guard name.deadLetters != nil else {
+            return .notSupported(
+                "the topic name has \(name.text.utf8.count) bytes; with \"group\" and \"ack\" it may have at most "
+                    + "\(TopicName.maximumLengthWithDeadLetters), because dead letters go to "
+                    + "\"\(TopicName.deadLetterPrefix)\" followed by the name")
+        }
+        return nil
     }
 
     /// Makes sure that a group is stored durably, as a ``GroupRecord``, before a member joins. Only groups whose
@@ -112,7 +122,9 @@ extension Shard {
         deliver(moment.batch, &turn)
         guard subscriptions[task: id] != nil else { return }
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
+        if let refusal = memberRefusal(sessionIndex, topic, acknowledges: true) { return abandon(id, refusal, &turn) }
         let generation = topics[topic].definition.generation
+        subscriptions[task: id]!.groupGeneration = generation
         let key = GroupKey(topic: name, name: options.name, acknowledges: true)
         let record = groups.recordToJoin(
             key, generation: generation, user: sessions[sessionIndex].principal.user, start: moment.heads[0], &topics,
@@ -163,6 +175,11 @@ extension Shard {
         else {
             let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
             return turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
+        }
+        // A node with an older version may dispatch a table row. Acknowledge it, so that it is not sent again.
+        guard message.row == nil else {
+            let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
+            return turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))
         }
         var number: UInt64?
         if work.key.acknowledges {

@@ -129,9 +129,10 @@ extension Shard {
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
 
-    /// Whether the topic still exists with the same generation, and the session may read it.
+    /// Whether the topic still exists with the same generation and kind, and the session may read it.
     func isReadable(_ definition: TopicDefinition, _ sessionIndex: SessionIndex) -> Bool {
         readRefusal(sessionIndex, definition.name, generation: definition.generation) == nil
+            && topics[definition.name]?.definition.kind == definition.kind
     }
 
     /// Called when a query could not start, or failed.

@@ -208,7 +208,9 @@ extension Shard {
         else {
             return nil
         }
-        if subscription.isMember, let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
+        if subscription.isMember, let refusal = memberRefusal(sessionIndex, topic, acknowledges: false) {
+            return refusal
+        }
         return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 

@@ -88,8 +88,13 @@ extension Shard {
         _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex, at now: MonotonicTime
     ) -> Refusal? {
         if let refusal = readRefusal(sessionIndex, topic) { return refusal }
-        // Permissions may have changed while the subscription waited for the other nodes.
-        if task.group != nil, let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
+        // The topic may have been changed or replaced while the subscription waited.
+        if let group = task.group, let refusal = memberRefusal(sessionIndex, topic, acknowledges: group.acknowledges) {
+            return refusal
+        }
+        if let generation = task.groupGeneration, generation != topics[topic].definition.generation {
+            return .topicUnknown(topics[topic].name)
+        }
         if task.responds, let refusal = answerRefusal(sessionIndex, topic) { return refusal }
         return limitRefusal(task, sessionIndex) ?? joinRefusal(task, sessionIndex, at: now)
     }

@@ -19,6 +19,8 @@ package struct SubscribeTask {
     let channel: ChannelOptions
     /// Whether the queue group's record is stored on a majority of the nodes.
     var isGroupRecorded = false
+    /// The generation of the topic for which the queue group was recorded; nil if the group has no record.
+    var groupGeneration: UInt32?
     /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
     var isAnnounced: Bool
     /// The confirmation that the subscription is waiting for; nil if there is none.

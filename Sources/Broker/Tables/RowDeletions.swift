@@ -53,8 +53,8 @@ package struct RowDeletions {
         return batch
     }
 
-    /// Refuses the publishes queued for a deleted table. If the table is created again, it is a different table and may
-    /// have other permissions.
+    /// Refuses the publishes queued for a table that was deleted, or replaced by a concurrent creation. The topic that
+    /// has its name now may have other permissions, or may be a stream, which hides no rows.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)

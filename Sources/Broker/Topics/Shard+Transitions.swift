@@ -45,6 +45,9 @@ extension Shard {
             return
         }
         topics.redefine(topic, as: definition)
+        if before.kind != definition.kind || before.owner != definition.owner {
+            rowDeletions.tableEnded(definition.name, &sessions, &turn)
+        }
         updateConsumers(of: topic, isNew: false, &turn)
         if before.durability != definition.durability {
             for sessionIndex in topics[topic].followerSessions {
@@ -53,7 +56,7 @@ extension Shard {
         }
         guard
             before.settings.permission != definition.settings.permission || before.owner != definition.owner
-                || before.groups != definition.groups
+                || before.groups != definition.groups || before.kind != definition.kind
         else { return }
         checkReaders(of: topic, &turn)
         if let name = definition.name.deadLetters, let letters = topics.index(of: name) {

@@ -59,6 +59,25 @@ struct QueueGroupsTests {
         #expect(turn.words == ["work 1 for x to node 2", "work 2 for y to node 2"])
     }
 
+    @Test("give no table row to a member")
+    func rows() {
+        let start = start()
+        var topics = start.1
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
+        var turn = Turn()
+        groups.memberChanged(member("x"), &topics, &turn)
+        start.0.publishRemotely(key.topic, "1", from: 1)
+        let record = start.0.records[start.0.records.count - 1].record
+        for (offset, row): (UInt64, RowVersion?) in [(1, RowVersion(revision: 1)), (2, nil)] {
+            let message = Message(
+                topic: key.topic, generation: 1, offset: offset, event: "create", key: "k", publisher: "", source: "",
+                messageID: nil, expiry: nil, payload: Array("1".utf8), row: row)
+            let item = Sequenced(sequence: 1 + offset, record: record.with(.message(message)))
+            groups.offer(item, message, &topics, &turn)
+        }
+        #expect(work(in: turn).compactMap { $0.item.record.message?.offset } == [2])
+    }
+
     @Test("give a message that one member has declined to another, as the same attempt")
     func declined() {
         let start = start()

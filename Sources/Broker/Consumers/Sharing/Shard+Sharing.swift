@@ -86,6 +86,10 @@ extension Shard {
             // would pile up in a member that has stopped acknowledging.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
+        // A node with an older version may assign a table row. Complete it, so that it is not assigned again.
+        guard message.row == nil else {
+            return turn.send(.returned(assignment, isCompleted: true), to: assignment.dispatcher)
+        }
         let guarantee = consumer.guarantee(of: message, for: [subscription])
         var delivery = PendingDelivery(Sequenced(sequence: 0, record: record), message, guarantee, for: [subscription])
         (delivery.assignment, delivery.wasSent) = (assignment, isRedelivery)
