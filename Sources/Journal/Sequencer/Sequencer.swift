@@ -21,6 +21,8 @@ package struct Sequencer: Sendable {
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
+    /// For each topic, the stamp of the last change that this process has restated. At most one per existing topic.
+    private var restated: [TopicName: Stamp] = [:]
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
         origin = start.origin
@@ -83,8 +85,13 @@ package struct Sequencer: Sendable {
     package mutating func publish(
         _ draft: Draft, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<Receipt, SequencerRefusal> {
-        guard let topic = registry.topic(draft.topic), topic.isOf(generation: draft.generation) else {
-            return .failure(.topicUnknown)
+        guard let entry = registry.entries[draft.topic], let topic = entry.live,
+            topic.isOf(generation: draft.generation)
+        else { return .failure(.topicUnknown) }
+        restateSettings(of: entry, at: wall, into: &batch)
+        // The permissions of the source topic decide who may read its dead letters.
+        if let name = topic.name.deadLetterSource, let source = registry.entries[name] {
+            restateSettings(of: source, at: wall, into: &batch)
         }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
@@ -129,6 +136,23 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
+    /// If another process made the last change to a topic's settings, repeats that change once in this process's own
+    /// journal.
+    ///
+    /// A peer accepts a message only after the earlier registry records of the message's own origin (`Record.seen`).
+    /// Without the copy, a message could overtake the change that made its topic private. The copy's revision is one
+    /// lower and its time is later. So it replaces the settings that the change replaced, but never the change itself.
+    private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
+        // A change with revision 0 is itself a copy, and there is no lower revision.
+        guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
+            restated[topic.name] != last.stamp
+        else { return }
+        restated[topic.name] = last.stamp
+        _ = write(
+            .changed(topic.name, generation: topic.generation, revision: last.revision - 1, settings: last.value),
+            at: wall, into: &batch)
+    }
+
     /// If the draft is a duplicate, returns the receipt of the original message.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
@@ -166,6 +190,11 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard registry.topic(name) == nil else { return .failure(.topicExists) }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
+        if let source, registry.ended(source.name) > 0 {
+            // Repeat the deletion of the source's earlier generations. A peer that still has one of them would let its
+            // readers see the new dead letters.
+            _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
+        }
         let generation = max(registry.entry(name)?.nextGeneration ?? 1, source?.generation ?? 1)
         return write(
             .created(
@@ -347,7 +376,7 @@ package struct Sequencer: Sendable {
             let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
             let held = heads[topicGeneration]?[record.partition(of: message)] ?? 0
             guard message.offset > held else { return .known }
-            guard message.offset - held == 1 else { return .early }
+            guard message.offset - held == 1, record.seen <= vector[record.origin, .system] else { return .early }
         case .topic(let change):
             let known = registry.entry(change.name)
             var merged = known ?? TopicEntry(name: change.name)
@@ -457,6 +486,7 @@ package struct Sequencer: Sendable {
             let topicGeneration = TopicGeneration(name: before.name, generation: before.generation)
             heads[topicGeneration] = nil
             rows.forget(topicGeneration)
+            restated[before.name] = nil
         }
     }
 }

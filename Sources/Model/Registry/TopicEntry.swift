@@ -126,6 +126,14 @@ package struct TopicEntry: Equatable, Sendable {
     /// The revision of the current settings; 0 if there are none.
     package var revision: UInt64 { generations.first { $0.creation != nil }?.settings?.revision ?? 0 }
 
+    /// The change that set the current settings; nil if the topic does not exist or still has its initial settings.
+    package var lastChange: Settings? {
+        switch storage {
+        case .unchanged: nil
+        case .general(_, _, let generations, _): generations.first { $0.creation != nil }?.change
+        }
+    }
+
     package mutating func merge(_ change: TopicChange, stamp: Stamp) {
         switch change {
         case .created(_, let number, let kind, let durability, let owner, let groups, let settings):

@@ -1,0 +1,116 @@
+import Journal
+import Model
+import Testing
+
+@Suite("A node that has missed a change of permissions")
+struct StalePermissionTests {
+    /// A sequencer, and everything that it has sequenced.
+    private struct Node {
+        var sequencer: Sequencer
+        var batch: [Sequenced] = []
+        let wall = WallTime(milliseconds: 1_000_000)
+
+        init(_ number: UInt64) {
+            let origin = Origin(node: NodeID(rawValue: number), epoch: Epoch(rawValue: 10))
+            sequencer = Sequencer(start: SequencerStart(origin: origin))
+        }
+
+        var ownRecords: [Record] { batch.map(\.record).filter { $0.origin == sequencer.origin } }
+
+        @discardableResult
+        mutating func admit(_ records: [Record]) -> [Admission] {
+            var admissions: [Admission] = []
+            for record in records { admissions.append(sequencer.admit(record, at: wall, into: &batch)) }
+            return admissions
+        }
+
+        mutating func create(
+            _ name: TopicName, _ durability: TopicDefinition.Durability = .disk, source: TopicDefinition? = nil
+        ) throws {
+            _ = try sequencer.create(
+                name, kind: .stream, durability: durability, owner: "ann", groups: [], settings: TopicSettings(),
+                source: source, at: wall, into: &batch
+            ).get()
+        }
+
+        mutating func setPermission(_ permission: PermissionMask, of name: TopicName) throws {
+            _ = try sequencer.change(name, retention: nil, permission: permission, at: wall, into: &batch).get()
+        }
+
+        mutating func destroy(_ name: TopicName) throws {
+            _ = try sequencer.destroy(name, at: wall, into: &batch).get()
+        }
+
+        mutating func publish(to name: TopicName) throws {
+            let draft = Draft(
+                topic: name, event: "new-message", key: nil, publisher: "ann", source: "s", messageID: nil,
+                timeToLive: nil, payload: [49])
+            _ = try sequencer.publish(draft, at: wall, into: &batch).get()
+        }
+    }
+
+    private let topic: TopicName
+    private let letters: TopicName
+
+    init() throws {
+        let name = try TopicName("news")
+        topic = name
+        letters = try #require(name.deadLetters)
+    }
+
+    @Test(
+        "accepts a later message only after the new permissions, even if it reaches only the publishing node",
+        arguments: [false, true], [false, true])
+    func overtakingMessage(isMemory: Bool, wasChangedBefore: Bool) throws {
+        var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
+        try changer.create(topic, isMemory ? .memory : .disk)
+        if wasChangedBefore { try changer.setPermission(.standard, of: topic) }
+        stale.admit(changer.ownRecords)
+        try changer.setPermission(.ownerOnly, of: topic)
+        publisher.admit(changer.ownRecords)
+        try publisher.publish(to: topic)
+        try publisher.publish(to: topic)
+
+        let messagesAlone = stale.admit(publisher.ownRecords.filter { $0.message != nil })
+        #expect(messagesAlone == [.early, .early])
+        let all = stale.admit(publisher.ownRecords)
+        #expect(all == [.taken, .taken, .taken], "the settings are restated once")
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+
+        // The copy leaves no trace in any registry that has the original.
+        let original = changer.sequencer.registry
+        stale.admit(changer.ownRecords)
+        changer.admit(publisher.ownRecords)
+        for node in [publisher, changer, stale] { #expect(node.sequencer.registry == original) }
+    }
+
+    @Test("gets the permissions of the source topic before a dead letter")
+    func deadLetter() throws {
+        var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
+        try changer.create(topic)
+        let source = changer.sequencer.registry.topic(topic)
+        try changer.create(letters, source: source)
+        stale.admit(changer.ownRecords)
+        try changer.setPermission(.ownerOnly, of: topic)
+        publisher.admit(changer.ownRecords)
+        try publisher.publish(to: letters)
+        stale.admit(publisher.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+    }
+
+    @Test("learns that the source topic was deleted before it gets the dead letters of its successor")
+    func replacedSource() throws {
+        var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
+        try changer.create(topic)
+        stale.admit(changer.ownRecords)
+        try changer.destroy(topic)
+        try changer.create(topic)
+        publisher.admit(changer.ownRecords)
+        let source = publisher.sequencer.registry.topic(topic)
+        try publisher.create(letters, source: source)
+        stale.admit(publisher.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic) == nil)
+        stale.admit(changer.ownRecords)
+        #expect(stale.sequencer.registry == publisher.sequencer.registry)
+    }
+}
