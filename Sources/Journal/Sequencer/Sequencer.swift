@@ -112,6 +112,9 @@ package struct Sequencer: Sendable {
             case .failure(let refusal): return .failure(refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
+        } else if case .changed(_?)? = draft.row?.readers {
+            // A concurrent creation has turned the table into a stream, which would show the row to everybody.
+            return .failure(.topicChanged)
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
         // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form with a different

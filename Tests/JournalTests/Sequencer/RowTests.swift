@@ -58,6 +58,17 @@ struct RowTests {
         #expect(batch.compactMap(\.record.message?.row?.revision) == [1, 2, 3, 4])
     }
 
+    @Test("refuses a row with readers if the topic has become a stream")
+    func readersInStream() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (Sequencer(start: SequencerStart(origin: own)), [])
+        _ = try sequencer.create(
+            table, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+            into: &batch
+        ).get()
+        let row = draft("a", "1", readers: .changed(RowReaders(users: ["ada"], groups: [])))
+        #expect(sequencer.publish(row, at: wall, into: &batch) == .failure(.topicChanged))
+    }
+
     @Test("refuses to delete a row that does not exist, and writes nothing")
     func unknownRow() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
