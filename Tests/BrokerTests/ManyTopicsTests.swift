@@ -49,6 +49,45 @@ struct ManyTopicsTests {
         #expect(replies() == 200 - first)
     }
 
+    private func memory() -> Int { bench.shard.memory(of: client, branches: [])?.bytes ?? 0 }
+
+    @Test("postpones wildcard subscriptions that would hold too many start positions, and answers all of them later")
+    func postponedStarts() {
+        let filters = Array(repeating: filter("a/#"), count: 400)
+        bench.congest(client)
+        bench.send(.subscribe(Command.Subscribe(filters: filters, since: .start(.beginning))), from: client)
+        bench.settle()
+        // The start positions take 1 MiB. Without the limit, they would take three times as much.
+        #expect(memory() > 1 << 20 && memory() < 2 << 20)
+        bench.drain(client)
+        bench.settle()
+        let replies = bench.lines(client).count { $0.hasPrefix("subscribed") }
+        #expect(replies == 400 && memory() < 1 << 16)
+    }
+
+    @Test("refuses requests while the waiting ones hold too much memory")
+    func pendingBytes() {
+        bench.congest(client)
+        bench.send(.subscribe(Command.Subscribe(filters: Array(repeating: filter("a/#"), count: 200))), from: client)
+        bench.settle()
+        let before = bench.shard.pendingCount(of: client)
+        // Each request holds a little more than 4 MiB.
+        let filters = Array(repeating: filter(String(repeating: "x/", count: 120) + "+"), count: 1_024)
+        for _ in 0..<10 { bench.send(.unsubscribe(filters), from: client) }
+        #expect(bench.shard.pendingCount(of: client) == before + 8 && memory() > 32 << 20)
+        bench.drain(client)
+        bench.settle()
+        #expect(bench.shard.pendingCount(of: client) == 0 && memory() < 1 << 16)
+    }
+
+    @Test("does not queue the read of a row whose key is too long")
+    func longRowKey() {
+        bench.create("rows", kind: .table)
+        bench.congest(client)
+        bench.send(.row(topic("rows"), key: String(repeating: "k", count: 256)), from: client)
+        #expect(bench.shard.pendingCount(of: client) == 0)
+    }
+
     @Test("revokes the last topic of a client that changes its token in every turn")
     func changingTokens() {
         bench.create("z", mask: .ownerOnly)

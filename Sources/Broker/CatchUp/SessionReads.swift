@@ -4,7 +4,9 @@ import DequeModule
 ///
 /// The queue is bounded: it has at most one job per subscribed topic, and one per pending request.
 package struct SessionReads<Job> {
-    private var waiting = Deque<Job>()
+    private var waiting = Deque<(job: Job, bytes: Int)>()
+    /// The size of the data that the queued jobs hold.
+    private(set) var byteCount = 0
     private var runningCount = 0
     /// How many topic names the session has scanned for `listTopics` requests since the scan last paused. A long scan
     /// pauses regularly, so that other sessions can run.
@@ -12,13 +14,21 @@ package struct SessionReads<Job> {
 
     package init() {}
 
-    package mutating func enqueue(_ job: Job) { waiting.append(job) }
+    /// - Parameter bytes: the size of the client's data that the job holds.
+    package mutating func enqueue(_ job: Job, bytes: Int = 0) {
+        waiting.append((job: job, bytes: bytes))
+        byteCount += bytes
+    }
 
     /// Removes and returns the oldest job; nil if there is none, or if `limit` reads are running.
-    package mutating func dequeue(limit: Int) -> Job? { runningCount < limit ? waiting.popFirst() : nil }
+    package mutating func dequeue(limit: Int) -> Job? {
+        guard runningCount < limit, let next = waiting.popFirst() else { return nil }
+        byteCount -= next.bytes
+        return next.job
+    }
 
     /// Puts an unfinished job back at the front of the queue.
-    package mutating func requeue(_ job: Job) { waiting.prepend(job) }
+    package mutating func requeue(_ job: Job) { waiting.prepend((job: job, bytes: 0)) }
 
     /// Counts a read that was sent to the log.
     package mutating func readStarted() { runningCount += 1 }

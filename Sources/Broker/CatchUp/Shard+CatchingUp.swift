@@ -131,6 +131,8 @@ extension Shard {
         {
             switch job {
             case .resolve(let task, let name, let generation, let start):
+                sessions[sessionIndex].pendingStarts -= 1
+                resumePostponedStarts(sessionIndex, &turn)
                 guard subscriptions[task: task] != nil else { continue }
                 let mode = TopicRead.Mode.resolve(start, through: topics.deliveredThrough)
                 let purpose = ReadPurpose.resolve(task, sessions[sessionIndex].connection, name)

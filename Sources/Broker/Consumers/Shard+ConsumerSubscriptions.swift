@@ -51,7 +51,8 @@ extension Shard {
                 results.append((subscription.id, .success(start(subscription, of: consumer, &turn))))
             }
         }
-        sessions[sessionIndex].deferReply()
+        let bytes = subscriptions.reduce(reference.pendingBytes) { $0 + $1.id.pendingBytes }
+        sessions[sessionIndex].deferConsumerReply(bytes: bytes)
         consumer.steps.append(.finishSubscribing(results, reference))
         runSteps(of: consumer, &turn)
     }
@@ -63,7 +64,7 @@ extension Shard {
     ) throws(Refusal) {
         guard consumer.steps.count + ids.count < ConsumerLimits.steps else { throw .rateLimited }
         let results = ids.map { removeSubscription($0, of: consumer, &turn) }
-        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes + results.count)
         consumer.steps.append(.save(.reply(.unsubscribed(results), reference)))
         runSteps(of: consumer, &turn)
         serve(consumer, &turn)

@@ -18,7 +18,7 @@ extension Shard {
                 let consumer = try consumer(of: connection)
                 try Self.checkSize(state.count, of: "a consumer's state", in: 0...ConsumerLimits.stateBytes)
                 consumer.state = state
-                sessions[sessionIndex].deferReply()
+                sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
                 return save(consumer, then: .reply(.done, reference), &turn)
             case .acknowledge(let number): try acknowledge(number, of: consumer(of: connection), &turn)
             case .confirmReceipt(let number): try confirmReceipt(number, of: consumer(of: connection), &turn)
@@ -67,7 +67,7 @@ extension Shard {
             at: newConsumerAddress(&turn), options: options, client: (connection, reference))
         consumer.sessions = [sessions[sessionIndex].name]
         consumer.reportedPrincipal = principal
-        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
         claim(consumer, for: principal, will: will, &turn)
     }
 
@@ -161,7 +161,7 @@ extension Shard {
         switch action {
         case .reply(let reply, let reference):
             guard let connection = consumer.client?.connection else { return }
-            sessions.completeDeferredReply(of: connection)
+            sessions.completeConsumerReply(of: connection)
             turn.answer(.consumer(reply), connection, reference)
         case .send(let serial): consumer.window.markSaved(through: serial)
         case .release(let id):
@@ -214,7 +214,7 @@ extension Shard {
     ) {
         guard let connection = consumer.client?.connection else { return }
         for request in requests {
-            sessions.completeDeferredReply(of: connection)
+            sessions.completeConsumerReply(of: connection)
             turn.refuse(refusal, connection, request)
         }
     }

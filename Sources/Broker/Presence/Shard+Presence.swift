@@ -62,7 +62,7 @@ extension Shard {
         else { return }
         // The answer can be large, so it is queued like a page of history.
         sessions[sessionIndex].deferReply()
-        sessions[sessionIndex].reads.enqueue(.presence(reference, name))
+        sessions[sessionIndex].reads.enqueue(.presence(reference, name), bytes: reference.pendingBytes)
         startReads(sessionIndex, &turn)
     }
 

@@ -37,7 +37,8 @@ extension Shard {
             (lookup.names, lookup.page.next) = (portion.names[...], portion.last)
         }
         sessions[sessionIndex].deferReply()
-        sessions[sessionIndex].reads.enqueue(.retained(lookup))
+        let bytes = reference.pendingBytes + lookup.names.count * MemoryLayout<TopicName>.stride
+        sessions[sessionIndex].reads.enqueue(.retained(lookup), bytes: bytes)
         // Unless this is the first page, wait for the next iteration of the event loop. In this way, a long search does
         // not block other connections.
         guard last == nil else { return turn.schedule(.listing(sessions[sessionIndex].connection), at: .zero) }
@@ -81,7 +82,8 @@ extension Shard {
             let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
             let isFull = bytes >= settings.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
             if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
-            sessions[sessionIndex].reads.enqueue(.retained(lookup))
+            // Finish this lookup before another one begins, so that only a few of them hold messages at a time.
+            sessions[sessionIndex].reads.requeue(.retained(lookup))
         }
         startReads(sessionIndex, &turn)
     }

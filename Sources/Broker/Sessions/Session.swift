@@ -31,6 +31,13 @@ package struct Session {
     var isUnauthenticated = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
+    /// The memory held by waiting requests that are not in ``reads``, in bytes.
+    private var heldBytes = 0
+    /// The number of pending consumer requests, and the size of all that have been deferred since there were none.
+    private var consumerRequests = (count: 0, bytes: 0)
+    /// The start positions that wildcard subscriptions hold during their setup, plus the queued reads of start
+    /// positions. See ``ShardSettings/pendingStartsPerConnection``.
+    var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
 
@@ -45,17 +52,42 @@ package struct Session {
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
     /// The approximate memory of the session in bytes. A subscription takes about 1 KiB, a followed topic about 256
-    /// bytes, and an unanswered request about 512 bytes.
+    /// bytes, a start position about 128 bytes, and an unanswered request about 512 bytes plus its data.
     var byteCount: Int {
         let ofSubscriptions = (subscriptions.count + tasks.count) * 1_024 + selectors.size + pendingCursorEntries * 64
-        return MemoryLayout<Session>.stride + ofSubscriptions + feeds.count * 256 + pendingCount * 512
+        let ofRequests = pendingCount * 512 + pendingStarts * 128 + pendingBytes
+        return MemoryLayout<Session>.stride + ofSubscriptions + feeds.count * 256 + ofRequests
     }
+
+    /// The size of the data that waiting requests hold. It is limited by ``ShardSettings/pendingBytesPerConnection``.
+    var pendingBytes: Int { heldBytes + reads.byteCount + consumerRequests.bytes }
+
+    /// Counts data that a request holds while it waits.
+    mutating func hold(bytes: Int) { heldBytes += bytes }
+
+    /// Stops counting data that was passed to ``hold(bytes:)``.
+    mutating func release(bytes: Int) { heldBytes -= bytes }
 
     /// Counts a request whose reply will be sent later.
     mutating func deferReply() { pendingCount += 1 }
 
     /// Counts a deferred reply as sent.
     mutating func completeDeferredReply() { pendingCount -= 1 }
+
+    /// Like ``deferReply()``, for a consumer request that holds this much data.
+    mutating func deferConsumerReply(bytes: Int) {
+        deferReply()
+        consumerRequests.count += 1
+        consumerRequests.bytes += bytes
+    }
+
+    /// Counts a consumer's deferred reply as sent. Consumer requests are answered in batches and out of order, so their
+    /// data counts until all are answered.
+    mutating func completeConsumerReply() {
+        completeDeferredReply()
+        consumerRequests.count -= 1
+        if consumerRequests.count == 0 { consumerRequests.bytes = 0 }
+    }
 
     /// The protocol name of sessions that consist of one HTTP request. They cannot subscribe.
     static let requestDialect = "HTTP"

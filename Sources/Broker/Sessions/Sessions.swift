@@ -87,6 +87,16 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
+    /// Like ``completeDeferredReply(of:)``, for a consumer request.
+    mutating func completeConsumerReply(of connection: ConnectionID) {
+        if let session = index(of: connection) { self[session].completeConsumerReply() }
+    }
+
+    /// Records that one of the connection's requests no longer holds this much data.
+    mutating func release(bytes: Int, of connection: ConnectionID) {
+        if let session = index(of: connection) { self[session].release(bytes: bytes) }
+    }
+
     /// Returns the main session of a connection, which is the session that was opened first. `session` can be the main
     /// session itself or an additional session (a branch).
     package func root(of session: SessionIndex) -> SessionIndex {

@@ -16,6 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
+        /// The bytes that count towards the connection's limit while the publish waits for a row deletion.
+        var heldBytes = 0
 
         package init(
             connection: ConnectionID, reference: RequestReference, topic: TopicName, acknowledgement: Acknowledgement,
@@ -76,6 +78,8 @@ extension Shard {
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
         if waitsForRow || level.waits { sessions[sessionIndex].deferReply() }
         if waitsForRow {
+            entry.heldBytes = draft.size + reference.pendingBytes
+            sessions[sessionIndex].hold(bytes: entry.heldBytes)
             rowDeletions.append(draft, entry)
             batch.removals.insert(publish.topic)
         } else {

@@ -47,6 +47,7 @@ extension Shard {
             self.subscribe(subscribe, reference, sessionIndex, &turn)
         case .unsubscribe(let filters):
             sessions[sessionIndex].deferReply()
+            sessions[sessionIndex].hold(bytes: filters.pendingBytes + reference.pendingBytes)
             runOrEnqueue(.unsubscribe(filters, reference), sessionIndex, &turn)
         case .createTopic(let create):
             createTopic(create, reference, sessionIndex, &turn)
@@ -109,9 +110,10 @@ extension Shard {
         }
     }
 
-    /// Returns a refusal if the session has too many pending requests, or no valid authentication.
+    /// Returns a refusal if the session has too many or too large pending requests, or no valid authentication.
     func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
+        if sessions[sessionIndex].pendingBytes >= settings.pendingBytesPerConnection { return .rateLimited }
         if sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
         if let expiry = sessions[sessionIndex].principal.expiry, expiry <= now.wall { return .authenticationExpired }
         return nil

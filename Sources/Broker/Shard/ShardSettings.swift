@@ -17,6 +17,13 @@ package struct ShardSettings: Sendable {
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
+    /// The approximate limit on the memory that a connection's pending requests hold, in bytes; default 32 MiB. The
+    /// request that exceeds the limit is still accepted. Further requests are refused.
+    package var pendingBytesPerConnection = 32 << 20
+    /// A wildcard subscription that wants earlier messages holds a start position for each of its topics until it is
+    /// live. While a connection holds this many, its next such subscription waits; default 8,192. A position counts
+    /// twice while its read is queued.
+    package var pendingStartsPerConnection = 8_192
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
     /// reads are queued.
     package var catchUpsPerConnection = 4

@@ -149,6 +149,7 @@ extension Shard {
         if let sessionIndex = sessions.index(of: task.connection) {
             monitoring.watches.noteRefusal(of: task.filter, refusal, sessions[sessionIndex], &turn)
             dropUnusedGrant(for: task.filter, sessionIndex)
+            resumePostponedStarts(sessionIndex, &turn)
         }
         turn.refuse(refusal, task.connection, task.reference)
     }
@@ -227,6 +228,12 @@ extension Shard {
             }
             guard let start = task.start(of: definition) else { continue }
             subscriptions[task: id]!.unresolved[definition.name] = definition.generation
+            if task.filter.exact == nil {
+                subscriptions[task: id]!.startCount += 1
+                sessions[sessionIndex].pendingStarts += 1
+            }
+            // The queued read counts separately, because it stays in the queue if the task is cancelled.
+            sessions[sessionIndex].pendingStarts += 1
             sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))
         }

@@ -49,13 +49,13 @@ extension Shard {
         case .start(let id, _), .activate(let id): subscriptions[task: id]?.filter.exact != nil
         case .unsubscribe(let filters, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
-        case .continueActivation, .checkAccess: false
+        case .startPostponed, .continueActivation, .checkAccess: false
         }
     }
 
     private func startsWildcard(_ job: TopicWork.Job) -> Bool {
         switch job {
-        case .start, .activate: !isForNamedTopics(job)
+        case .start, .startPostponed, .activate: !isForNamedTopics(job)
         case .continueActivation, .unsubscribe, .leave, .checkAccess: false
         }
     }
@@ -64,6 +64,17 @@ extension Shard {
     func resumeTopicWork(of connection: ConnectionID, _ turn: inout Turn) {
         topicWork.drained(connection)
         scheduleTopicWork(&turn)
+    }
+
+    /// Lets the session's next postponed wildcard subscription start, if the session holds few start positions.
+    func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
+        guard !holdsTooManyStarts(sessionIndex), topicWork.resumePostponed(of: connection) else { return }
+        if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
+    }
+
+    private func holdsTooManyStarts(_ sessionIndex: SessionIndex) -> Bool {
+        sessions[sessionIndex].pendingStarts >= settings.pendingStartsPerConnection
     }
 
     private func scheduleTopicWork(_ turn: inout Turn) {
@@ -82,6 +93,7 @@ extension Shard {
             if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
         }
         topicWork.end(for: connection, rest: rest)
+        if let sessionIndex = sessions.index(of: connection) { resumePostponedStarts(sessionIndex, &turn) }
     }
 
     /// Does as much of a job as the work limit for this iteration of the event loop allows.
@@ -92,6 +104,13 @@ extension Shard {
     ) -> TopicWork.Job? {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
+        case .startPostponed:
+            // The limit may have been reached again since this job was queued.
+            let isFull = holdsTooManyStarts(sessionIndex)
+            guard let id = topicWork.takePostponed(of: sessions[sessionIndex].connection, if: !isFull),
+                let filter = subscriptions[task: id]?.filter
+            else { return nil }
+            return findWildcardStarts(id, filter, after: nil, sessionIndex, &turn)
         case .activate(let id):
             if subscriptions[task: id]?.filter.exact == nil { return registerWildcard(id, sessionIndex, &turn) }
             activate(id, &turn)
@@ -116,7 +135,19 @@ extension Shard {
         }
         // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
-        let portion = topics.names.matching(task.filter, after: last, limit: topicWork.left)
+        // A subscription that has begun its search always finishes it, however many topics it matches.
+        if last == nil, holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection) {
+            topicWork.postpone(id, of: task.connection)
+            return nil
+        }
+        return findWildcardStarts(id, task.filter, after: last, sessionIndex, &turn)
+    }
+
+    private func findWildcardStarts(
+        _ id: SubscribeTask.ID, _ filter: TopicFilter, after last: TopicName?, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> TopicWork.Job? {
+        let portion = topics.names.matching(filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
         subscriptions[task: id]!.isFindingStarts = portion.last != nil
         guard findStarts(id, in: portion.names, sessionIndex, &turn) != nil else {
@@ -262,6 +293,7 @@ extension Shard {
         guard isDone else { return .leave(leaving) }
         let connection = sessions[sessionIndex].connection
         sessions[sessionIndex].completeDeferredReply()
+        sessions[sessionIndex].release(bytes: leaving.filters.pendingBytes + leaving.reference.pendingBytes)
         for filter in leaving.filters { turn.answer(.unsubscribed(filter), connection, leaving.reference) }
         return nil
     }

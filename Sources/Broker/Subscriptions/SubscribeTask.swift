@@ -27,6 +27,8 @@ package struct SubscribeTask {
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
+    /// How much the task has added to ``Session/pendingStarts``.
+    var startCount = 0
     /// Whether the search for topics that match the wildcard is still running.
     var isFindingStarts = false
     /// The start positions that were found.

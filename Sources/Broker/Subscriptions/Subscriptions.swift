@@ -102,6 +102,7 @@ package struct Subscriptions {
     ) {
         var task = task
         sessions[sessionIndex].pendingCursorEntries += task.entryCount
+        sessions[sessionIndex].hold(bytes: task.pendingBytes)
         sessions[sessionIndex].tasks[task.filter, default: []].insert(id)
         task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
         tasks[id] = task
@@ -122,6 +123,8 @@ package struct Subscriptions {
             // An emptied dictionary keeps its storage, so assign a new one. Most sessions never subscribe again.
             if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
+            sessions[sessionIndex].pendingStarts -= task.startCount
+            sessions[sessionIndex].release(bytes: task.pendingBytes)
             sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
         }
         return task

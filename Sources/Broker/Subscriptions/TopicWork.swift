@@ -17,6 +17,8 @@ struct TopicWork {
         /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
         /// the job has already processed.
         case start(SubscribeTask.ID, after: TopicName? = nil)
+        /// Starts the session's oldest postponed wildcard subscription.
+        case startPostponed
         /// Activates a subscription, so that it starts to receive messages.
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
@@ -66,6 +68,11 @@ struct TopicWork {
     /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
     /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
+    /// For each session, the wildcard subscriptions that wait because the session holds too many start positions. They
+    /// wait outside `jobs`, because the jobs that free those positions must be able to run.
+    private var postponed: [ConnectionID: Deque<SubscribeTask.ID>] = [:]
+    /// The sessions that have a ``Job/startPostponed`` job in their queue.
+    private var resuming: Set<ConnectionID> = []
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
 
@@ -153,6 +160,8 @@ struct TopicWork {
     mutating func forget(_ connection: ConnectionID) {
         jobs[connection] = nil
         activations[connection] = nil
+        postponed[connection] = nil
+        resuming.remove(connection)
         unreadTopics[connection] = nil
         suspended.remove(connection)
     }
@@ -179,6 +188,32 @@ struct TopicWork {
     mutating func drained(_ connection: ConnectionID) {
         unreadTopics[connection] = nil
         if suspended.remove(connection) != nil { turns.append(connection) }
+    }
+
+    // MARK: Postponed subscriptions
+
+    func hasPostponed(_ connection: ConnectionID) -> Bool { postponed[connection] != nil }
+
+    mutating func postpone(_ id: SubscribeTask.ID, of connection: ConnectionID) {
+        postponed[connection, default: Deque()].append(id)
+    }
+
+    /// Queues a ``Job/startPostponed`` job, unless the session needs none or has one. Returns whether it did.
+    mutating func resumePostponed(of connection: ConnectionID) -> Bool {
+        guard hasPostponed(connection), resuming.insert(connection).inserted else { return false }
+        append(.startPostponed, of: connection)
+        return true
+    }
+
+    /// Removes and returns the session's oldest postponed subscription. It may have been cancelled in the meantime.
+    ///
+    /// - Parameter hasRoom: if false, the subscription stays postponed until it is resumed again.
+    mutating func takePostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
+        resuming.remove(connection)
+        guard hasRoom else { return nil }
+        let id = postponed[connection]?.popFirst()
+        if postponed[connection]?.isEmpty == true { postponed[connection] = nil }
+        return id
     }
 
     // MARK: Wildcard activations

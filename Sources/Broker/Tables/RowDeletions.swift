@@ -45,6 +45,7 @@ package struct RowDeletions {
             // A publish with `stored` or `replicated` still counts as pending, because its reply must wait for the
             // disk.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
+            sessions.release(bytes: entry.heldBytes, of: entry.connection)
             batch.drafts.append(draft)
             batch.entries.append(entry)
         }
@@ -58,6 +59,7 @@ package struct RowDeletions {
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)
+            sessions.release(bytes: entry.heldBytes, of: entry.connection)
             turn.refuse(.topicUnknown(table), entry.connection, entry.reference)
         }
     }

@@ -92,6 +92,7 @@ extension Shard {
         guard definition.kind == .table else {
             return turn.refuse(.notATable(name), connection, reference)
         }
+        if let refusal = checkLength(of: "key", key) { return turn.refuse(refusal, connection, reference) }
         // Deliver the pending records first, so that the answer includes everything that this session has written.
         deliver(ledger.drainMailbox(), &turn)
         let read = TopicRead(

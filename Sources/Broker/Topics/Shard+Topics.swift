@@ -112,7 +112,9 @@ extension Shard {
             return turn.refuse(refusal, session.connection, reference)
         }
         sessions[sessionIndex].deferReply()
-        sessions[sessionIndex].reads.enqueue(.list(TopicListing(list: list, reference: reference, last: list.after)))
+        let listing = TopicListing(list: list, reference: reference, last: list.after)
+        let bytes = reference.pendingBytes + (list.filter?.pendingBytes ?? 0)
+        sessions[sessionIndex].reads.enqueue(.list(listing), bytes: bytes)
         startReads(sessionIndex, &turn)
     }
 
@@ -224,7 +226,8 @@ extension Shard {
         }
         sessions[sessionIndex].pendingCursorEntries += read.excessEntryCount
         sessions[sessionIndex].deferReply()
-        sessions[sessionIndex].reads.enqueue(.answer(reference, purpose, read))
+        sessions[sessionIndex].reads.enqueue(
+            .answer(reference, purpose, read), bytes: reference.pendingBytes + read.pendingBytes)
         startReads(sessionIndex, &turn)
     }
 
