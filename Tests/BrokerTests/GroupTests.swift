@@ -286,6 +286,19 @@ struct GroupTests {
         #expect(bench.lines(client).map { $0.prefix(22) } == ["refused NOT_SUPPORTED:"])
     }
 
+    @Test("that acknowledge cannot use a shorter Unicode spelling of a name that is too long for dead letters")
+    func shorterSpelling() {
+        let bench = bench()
+        let prefix = String(repeating: "x", count: 243)
+        bench.create(prefix + "\u{915}\u{93C}\u{915}\u{93C}")
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        let wish = Command.GroupOptions(name: "g", acknowledges: true)
+        bench.send(.follow(prefix + "\u{958}\u{958}", group: wish), from: client)
+        let told = bench.lines(client)
+        #expect(told.count == 1 && told[0].hasPrefix("refused NOT_SUPPORTED: the topic name has 255 bytes;"))
+    }
+
     @Test("that acknowledge need a topic whose dead letters can have a name")
     func longNames() {
         let bench = bench()

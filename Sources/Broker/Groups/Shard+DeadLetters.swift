@@ -7,7 +7,10 @@ import Model
 extension Shard {
     func writeDeadLetters(_ turn: inout Turn) {
         for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
-            guard let name = deadLetterTopic(of: key.topic, &turn),
+            // An older node may have admitted a member although the topic's name is too long for dead letters. The
+            // message then stays only in its topic.
+            guard let wanted = key.topic.deadLetters else { continue }
+            guard let name = deadLetterTopic(wanted, of: key.topic, &turn),
                 let message = work.item.record.message
             else {
                 groups.keepDeadLetter(work, of: key)
@@ -30,12 +33,7 @@ extension Shard {
         }
     }
 
-    private func deadLetterTopic(
-        of topic: TopicName, _ turn: inout Turn
-    ) -> TopicName? {
-        guard let name = topic.deadLetters else {
-            preconditionFailure("a group acknowledges only where its dead letters have a name")
-        }
+    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicName? {
         let letters = find(name, &turn).flatMap { topics[ifKnown: $0]?.definition }
         guard let definition = topics[topic]?.definition else { return nil }
         if let letters {
