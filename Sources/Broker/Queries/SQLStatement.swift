@@ -73,8 +73,9 @@ package struct SQLStatement: Sendable {
         }
         let sql = Array(text.utf8)
         var parser: SQLParser
+        var tokens: [SQLToken]
         do throws(SQLError) {
-            let tokens = try SQLScanner.tokens(of: sql)
+            tokens = try SQLScanner.tokens(of: sql)
             try SQLFormats.check(tokens, of: sql)
             parser = SQLParser(tokens, length: sql.count)
             try parser.parse()
@@ -95,6 +96,13 @@ package struct SQLStatement: Sendable {
         isCompound = parser.isCompound
         isSimple = parser.isSimple
         columnsEnd = parser.columnsEnd ?? parser.end
+        do throws(SQLError) {
+            // Check the text that SQLite receives, because edits can add terms and put keywords in quotes.
+            if !found.edits.isEmpty { tokens = try SQLScanner.tokens(of: Array(self.text().utf8)) }
+            try SQLTerms.check(tokens)
+        } catch {
+            throw .queryWrong(error.sentence)
+        }
     }
 
     /// The text for SQLite, with paths in quotes and without the `;` at the end.

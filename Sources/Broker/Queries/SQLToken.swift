@@ -31,7 +31,9 @@ struct SQLToken {
         self.isInBrackets = isInBrackets
         self.range = range
         self.name = name
-        let capitals = kind == .word && name.utf8.count <= Self.longestKeyword ? name.uppercased() : ""
+        // Keywords are ASCII. `uppercased()` would also turn the name `lımıt` into `LIMIT`.
+        let mayBeKeyword = kind == .word && name.utf8.count <= Self.longestKeyword && name.utf8.allSatisfy { $0 < 0x80 }
+        let capitals = mayBeKeyword ? name.uppercased() : ""
         keyword = Self.keywords.contains(capitals) ? capitals : ""
     }
 
@@ -127,6 +129,8 @@ struct SQLScanner {
         let start = position
         let isHexadecimal = byte() == UInt8(ascii: "0") && (byte(1) ?? 0) | 0x20 == UInt8(ascii: "x")
         while let next = byte() {
+            // SQLite ends a hexadecimal number at its last digit, so `0x1ORDER` is a number and a keyword.
+            if isHexadecimal, position > start + 2, !Character(Unicode.Scalar(next)).isHexDigit { break }
             let isExponentSign =
                 (next == UInt8(ascii: "+") || next == UInt8(ascii: "-"))
                 && text[position - 1] | 0x20 == UInt8(ascii: "e")
