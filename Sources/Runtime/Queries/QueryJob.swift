@@ -137,11 +137,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         control.withLock { $0.isWanted = false }
         service.turns.waitForTurn(ObjectIdentifier(self), of: share)
         memory.enter()
-        do throws(QueryStop) {
-            try slice()
-        } catch {
-            end(error)
-        }
+        CrashMarker.run(marking: task.query.crashMarkerPath, runSlice)
         QueryMemory.leave()
         service.turns.end(ObjectIdentifier(self))
         let again = control.withLock { control in
@@ -152,6 +148,14 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return true
         }
         if again { service.submit { self.run() } }
+    }
+
+    private func runSlice() {
+        do throws(QueryStop) {
+            try slice()
+        } catch {
+            end(error)
+        }
     }
 
     private func slice() throws(QueryStop) {

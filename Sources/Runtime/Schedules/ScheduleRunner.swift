@@ -88,7 +88,7 @@ final class ScheduleRunner: Sendable {
         guard let port = engine.loops.all.first else { return Outcome(refusal: .draining) }
         switch firing.schedule.action {
         case .query(let sql, let parameters):
-            return await runQuery(sql, parameters, as: firing.schedule.creator, on: port)
+            return await runQuery(sql, parameters, of: firing.schedule, on: port)
         case .publish(let topic, let payload, let event, let key):
             return await publish(
                 Command.Publish(topic: topic, payload: payload, event: event, key: key), firing, on: port)
@@ -102,17 +102,29 @@ final class ScheduleRunner: Sendable {
     }
 
     private func runQuery(
-        _ sql: String, _ parameters: [UInt8], as principal: Principal, on port: FrontPort
+        _ sql: String, _ parameters: [UInt8], of schedule: Schedule, on port: FrontPort
     ) async -> Outcome {
+        // Never repeat a query that has crashed this node, or the node would crash again after every restart.
+        let marker = "\(engine.settings.directory)/crashed-\(schedule.id)"
+        guard !CrashMarker.exists(at: marker) else {
+            engine.logger.error(
+                "a schedule is not run because its query has crashed this node",
+                metadata: ["schedule": "\(schedule.id)", "file": "\(marker)"])
+            let sentence =
+                "this node no longer runs the query, because the query has crashed it: replace or remove the "
+                + "schedule, or ask the operator to update SQLite and delete the file crashed-\(schedule.id)"
+            return Outcome(refusal: .queryWrong(sentence))
+        }
         var outcome = Outcome()
         var query = Query(sql: sql)
+        query.crashMarkerPath = marker
         do {
             if !parameters.isEmpty { query.parameters = try QueryParameters(try JSONView(parsing: parameters)) }
         } catch {
             outcome.refusal = .invalidMessage("the parameters of the schedule's query cannot be read: \(error)")
             return outcome
         }
-        let call = StreamedCall(.query(query), as: principal, on: port)
+        let call = StreamedCall(.query(query), as: schedule.creator, on: port)
         defer { call.close() }
         while let reply = await call.next() {
             switch reply {
