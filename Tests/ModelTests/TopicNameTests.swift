@@ -20,6 +20,17 @@ struct TopicNameTests {
         #expect(try TopicName(longest.text + "x").deadLetters == nil)
     }
 
+    @Test("equals its other Unicode spellings, with the same hash and the same place in the order")
+    func orderOfSpellings() throws {
+        let (before, after) = (try TopicName("A"), try TopicName("\u{10FFFF}"))
+        for (composed, other) in [("K", "\u{212A}"), ("\u{E9}", "e\u{301}"), ("\u{915}\u{93C}", "\u{958}")] {
+            let (left, right) = (try TopicName(composed), try TopicName(other))
+            #expect(Set([left, right]).count == 1 && !(left < right) && !(right < left))
+            #expect(before < left && before < right && left < after && right < after)
+            #expect(try TopicFilter(composed + "/#").matches(right) && TopicFilter(other + "/#").matches(left))
+        }
+    }
+
     @Test("sorts by its normalized form, also if its bytes start with another name")
     func order() throws {
         // Normalization moves U+0301 in front of U+0345.

@@ -2,9 +2,7 @@
 /// `#`.
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
-    /// The hash of `text`, cached because Swift normalizes a string every time it computes the hash. That takes 30 µs
-    /// for a name full of combining marks, and a single subscription needs dozens of lookups.
-    fileprivate let textHash: UInt32
+    fileprivate let normalForm: NormalForm
 
     /// The maximum length of a name, in bytes of UTF-8.
     package static let maximumLength = 255
@@ -15,9 +13,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     }
 
     /// Creates a name from text that is already validated.
-    fileprivate init(checked text: String, hash: UInt32? = nil) {
+    fileprivate init(checked text: String, normalForm: NormalForm? = nil) {
         self.text = text
-        textHash = hash ?? UInt32(truncatingIfNeeded: text.hashValue)
+        self.normalForm = normalForm ?? NormalForm(of: text)
     }
 
     /// Whether this is a system topic: its first level starts with `$`.
@@ -58,12 +56,16 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     package var description: String { text }
 
     package static func == (left: TopicName, right: TopicName) -> Bool {
-        left.textHash == right.textHash && left.text == right.text
+        left.normalForm.hash == right.normalForm.hash && left.text == right.text
     }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(normalForm.hash) }
 
-    package static func < (left: TopicName, right: TopicName) -> Bool { left.text.precedes(right.text) }
+    /// Orders names by the UTF-8 bytes of their normal form.
+    package static func < (left: TopicName, right: TopicName) -> Bool {
+        guard left.normalForm.isComposed, right.normalForm.isComposed else { return left.text.precedes(right.text) }
+        return left.text.bytesPrecede(right.text)
+    }
 }
 
 /// Why a topic name or a topic filter is invalid.
@@ -117,8 +119,7 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package let text: String
     /// The filter's levels; empty if the filter has no wildcard.
     let levels: [TopicLevel]
-    /// The hash of `text`, computed once, as in ``TopicName``.
-    private let textHash: UInt32
+    private let normalForm: NormalForm
 
     package init(_ text: String) throws(TopicNameError) {
         if let error = TopicNameError.first(in: text, allowing: "+#") { throw error }
@@ -132,16 +133,16 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         }
         self.text = text
         self.levels = hasWildcard ? TopicLevel.all(in: text) : []
-        textHash = UInt32(truncatingIfNeeded: text.hashValue)
+        normalForm = NormalForm(of: text)
     }
 
     /// The topic name, if the filter has no wildcard.
-    package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, hash: textHash) : nil }
+    package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, normalForm: normalForm) : nil }
 
     package init(_ name: TopicName) {
         text = name.text
         levels = []
-        textHash = name.textHash
+        normalForm = name.normalForm
     }
 
     /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
@@ -171,8 +172,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
+        let areComposed = normalForm.isComposed && name.normalForm.isComposed
         var (filter, name) = (text, name.text)
-        return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0) } }
+        return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0, areComposed: areComposed) } }
     }
 
     /// Whether this filter matches every name that `other` matches.
@@ -198,7 +200,7 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     /// Matches a valid filter against a name. It works on bytes, because a message may be checked against many filters,
     /// and slicing strings takes 200 ns for each level.
-    private static func matches(_ filter: Bytes, _ name: Bytes) -> Bool {
+    private static func matches(_ filter: Bytes, _ name: Bytes, areComposed: Bool) -> Bool {
         func level(of text: Bytes, from start: Int) -> Bytes {
             var end = start
             while end < text.count, text[end] != UInt8(ascii: "/") { end += 1 }
@@ -210,7 +212,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             if wanted.first == UInt8(ascii: "#") { return true }
             guard nameIndex <= name.count else { return false }
             let given = level(of: name, from: nameIndex)
-            guard wanted.first == UInt8(ascii: "+") || isSameLevel(wanted, given) else { return false }
+            if wanted.first != UInt8(ascii: "+") {
+                guard areComposed ? wanted.elementsEqual(given) : isSameLevel(wanted, given) else { return false }
+            }
             filterIndex += wanted.count + 1
             nameIndex += given.count + 1
         }
@@ -227,15 +231,13 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package var description: String { text }
 
     package static func == (left: TopicFilter, right: TopicFilter) -> Bool {
-        left.textHash == right.textHash && left.text == right.text
+        left.normalForm.hash == right.normalForm.hash && left.text == right.text
     }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(normalForm.hash) }
 
     /// Orders filters by their UTF-8 bytes. Comparing the strings would normalize them, which is slow.
     package static func < (left: TopicFilter, right: TopicFilter) -> Bool {
-        guard left != right else { return false }
-        var (first, second) = (left.text, right.text)
-        return first.withUTF8 { first in second.withUTF8 { first.lexicographicallyPrecedes($0) } }
+        left != right && left.text.bytesPrecede(right.text)
     }
 }
