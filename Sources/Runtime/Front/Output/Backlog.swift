@@ -10,10 +10,14 @@ import NIOCore
 /// once per subscription. The backlog therefore keeps the messages unencoded. All deliveries of one message then share
 /// one payload.
 ///
-/// The backlog holds at most that one batch, plus replies and presence events, which have their own limits.
+/// The backlog holds at most that one batch, plus replies and presence events, which have their own limits, and notices
+/// about subscriptions, up to ``entryLimit``.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
+    /// A client with this many entries in its backlog is disconnected. The broker keeps sending notices to a congested
+    /// client, for example when the permissions of its topics change.
+    fileprivate static let entryLimit = 250_000
     /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB. A larger message is still
     /// written whole.
     fileprivate static let bytesPerTurn: UInt64 = 262_144
@@ -79,6 +83,10 @@ extension ClientConnection {
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
         guard isCongested, let connection else { return true }
+        guard backlog?.entries.count ?? 0 < Backlog.entryLimit else {
+            close(code: 1008, "too slow: more than \(Backlog.entryLimit) notices are unread")
+            return false
+        }
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
