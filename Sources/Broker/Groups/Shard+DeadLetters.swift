@@ -9,7 +9,7 @@ extension Shard {
         for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
             // An older node may have admitted a member although the topic's name is too long for dead letters. The
             // message then stays only in its topic.
-            guard let wanted = key.topic.deadLetters else { continue }
+            guard let wanted = (topics[key.topic]?.name ?? key.topic).deadLetters else { continue }
             guard let name = deadLetterTopic(wanted, of: key.topic, &turn),
                 let message = work.item.record.message
             else {
