@@ -199,26 +199,35 @@ package final class Engine: Sendable {
 
     func takeInterestID() -> UInt64 { nextInterest.add(1, ordering: .relaxed).oldValue }
 
-    /// Starts a task that runs once per second. It reports changed subscriber counts to peers, updates the audit log,
+    /// Starts a task that runs once per second. It reports subscriber counts when they are due, updates the audit log,
     /// and updates the statistics for the last hour.
     private func startReportingCounts() {
         counting.withLock {
             $0 = Task { [weak self] in
                 var deviation: Int64 = 0
+                var secondsUntilReport = 1
                 while !Task.isCancelled {
                     do { try await Task.sleep(for: .seconds(1)) } catch { return }
                     guard let self else { return }
                     self.reportJump(from: &deviation)
                     self.audit.update()
-                    var counts: [TopicName: UInt64] = [:]
-                    for port in self.loops.all {
-                        counts.merge(await port.subscriberCounts()) { $0 + $1 }
-                    }
-                    self.control.post(.subscribers(counts))
+                    secondsUntilReport -= 1
+                    if secondsUntilReport <= 0 { secondsUntilReport = await self.reportSubscriberCounts() }
                     await self.updateRecentFigures()
                 }
             }
         }
+    }
+
+    /// Passes the subscriber counts to the control plane. Returns the number of seconds until the next report.
+    private func reportSubscriberCounts() async -> Int {
+        var counts: [TopicName: UInt64] = [:]
+        for port in loops.all {
+            counts.merge(await port.subscriberCounts()) { $0 + $1 }
+        }
+        let report = SubscriberCountReport(counts)
+        control.post(.subscribers(report.counts))
+        return report.interval
     }
 
     private func updateRecentFigures() async {

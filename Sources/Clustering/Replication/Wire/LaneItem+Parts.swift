@@ -59,14 +59,16 @@ extension LaneItem {
     /// A long list is split into parts. Every part after the first is marked as a continuation: it repeats the last
     /// topic of the previous part with a count of 0. Peers with an older build use only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
-        let sorted = counts.sorted { $0.key < $1.key }.prefix(maximumSubscribedTopics)
-        let parts = parts(sorted, of: wholeBytes) { $0.key.text.utf8.count + 12 }
+        let parts = parts(counts, of: wholeBytes) { sizeOfCount(for: $0.key) }
         return parts.enumerated().map { number, part in
             var counts = Dictionary(uniqueKeysWithValues: part.map { ($0.key, $0.value) })
             if number > 0, let last = parts[number - 1].last { counts[last.key] = 0 }
             return .subscribers(counts)
         }
     }
+
+    /// The most bytes that a topic's subscriber count takes in an item.
+    static func sizeOfCount(for topic: TopicName) -> Int { topic.text.utf8.count + 12 }
 
     /// Splits elements into parts of at most `limit` bytes and ``maximumEntries`` elements. An element that is larger
     /// than `limit` gets a part of its own. If there are no elements, returns one empty part.
