@@ -347,7 +347,10 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         // Look up exact names directly instead of scanning all topics. Exact names are common here: a subscription to a
         // topic that does not exist yet is announced as a filter without wildcards.
         let names = filters.compactMap(\.exact)
-        let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
+        // Do not use `liveTopics`: it sorts all topics, which can block the control plane for seconds.
+        let candidates: [TopicDefinition] =
+            names.count == filters.count
+            ? names.compactMap { registry.topic($0) } : registry.entries.compactMap { $0.value.live }
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }
         guard !topics.isEmpty else { return [] }
         return shared.read { sequencer in
