@@ -39,6 +39,22 @@ struct PacedAnnouncementTests {
         for client in clients { bench.close(client) }
     }
 
+    @Test("announces all departures from a deleted topic at once, while other departures wait")
+    func deletedTopic() {
+        bench.create("room")
+        let (early, owner) = (bench.open(8), bench.open(9))
+        for client in [early, owner] { bench.send(.follow("room", presence: .member), from: client) }
+        #expect(announced() == ["set member room s8", "set member room s9"])
+        closeMembers()
+        bench.close(early)
+        #expect(!announced().contains("remove member room s8"))
+        bench.send(.destroyTopic(topic("room")), from: owner)
+        #expect(announced() == ["remove member room s8", "remove member room s9"])
+        for _ in 0..<3 { bench.wait(interval) }
+        let later = announced().filter { $0.hasPrefix("remove member") }
+        #expect(later.count == 1_000, "only the departures from other topics were still waiting")
+    }
+
     @Test("announces the end of closed connections in batches")
     func closing() {
         closeMembers()

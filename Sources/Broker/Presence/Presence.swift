@@ -32,7 +32,7 @@ package struct Presence {
     /// The members that have left, but whose departure the rate limit has delayed. Other loops still list these
     /// members. To keep those lists from growing, each join also announces one waiting departure at once. For example,
     /// if this loop never has more than 100 members at a time, no loop lists more than 100 of them.
-    private var departures: PacedQueue<PresenceKey>
+    private var departures: Departures
     private var occupancy: Occupancy
 
     private struct Typist {
@@ -43,7 +43,7 @@ package struct Presence {
 
     package init(settings: ShardSettings, location: ShardLocation = ShardLocation()) {
         self.settings = settings
-        departures = PacedQueue(.departures, loops: location.loops)
+        departures = Departures(loops: location.loops)
         occupancy = Occupancy(location: location)
     }
 
@@ -317,9 +317,14 @@ package struct Presence {
         stopTyping(name, connection, &turn)
     }
 
-    /// Clears all typing indicators in a deleted topic.
+    /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once. Call it after
+    /// the topic's subscriptions have ended.
+    ///
+    /// Presence entries have no generation. If these departures waited, whoever creates a topic with the same name
+    /// would see the old members and their states.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
+        for key in departures.removeAll(in: name) { turn.emit(.announce([.remove(key)])) }
     }
 
     /// Clears the typing indicators of a closing connection, and its list of watched topics. The connection's

@@ -78,7 +78,6 @@ extension Shard {
         groups.topicEnded(name, &topics, &turn)
         removeConsumers(ofDeleted: name)
         rowDeletions.tableEnded(name, &sessions, &turn)
-        presence.topicEnded(name, &turn)
         for sessionIndex in topics[topic].followerSessions {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
             if waitsForTopic == true { wait(for: name, sessionIndex, &turn) }
@@ -88,6 +87,7 @@ extension Shard {
                 unfollow(sessionIndex, topic, &turn)
             }
         }
+        presence.topicEnded(name, &turn)
         topics.remove(topic)
         checkQueries(queries.running(on: name), &turn)
         if let letters = name.deadLetters.flatMap({ topics.index(of: $0) }) { checkReaders(of: letters, &turn) }
