@@ -32,6 +32,26 @@ extension GroupTests {
         #expect(bench.lines(client).map { $0.prefix(22) } == ["refused NOT_SUPPORTED:"])
     }
 
+    @Test(
+        "withdraw a member or responder that is not live yet when its topic is deleted or made private",
+        arguments: [false, true], [false, true])
+    func pendingAnnouncement(responds: Bool, isDeleted: Bool) {
+        let bench = bench()
+        bench.create("work")
+        let client = bench.open(0, Principal(user: "bob", roles: ["user"]))
+        let group: Command.GroupOptions? = responds ? nil : Command.GroupOptions(name: "g", acknowledges: false)
+        bench.send(.follow("work", responds: responds, group: group), from: client)
+        let kind = responds ? "responder" : "groupMember"
+        #expect(bench.announced() == ["set \(kind) work s0"])
+        if isDeleted {
+            _ = bench.ledger.destroyTopic(topic("work"), authorizedBy: nil)
+        } else {
+            _ = bench.ledger.changeTopic(topic("work"), retention: nil, permission: .ownerOnly)
+        }
+        bench.deliver()
+        #expect(bench.announced() == ["remove \(kind) work s0"])
+    }
+
     @Test("remove a member when a concurrent creation turns its stream into a table")
     func mergedIntoTable() {
         let bench = bench()

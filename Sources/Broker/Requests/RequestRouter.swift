@@ -71,16 +71,19 @@ package struct RequestRouter {
         return quota.admits(bytes: command.payload.count, from: user) ? nil : .requestFailed(.nodeBusy)
     }
 
+    /// Starts a request.
+    ///
+    /// - Parameter generation: the generation that the topic had when the requester's permission was checked.
     package mutating func ask(
-        _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex, avoiding peers: Peers,
-        _ sessions: inout Sessions, _ turn: inout Turn
+        _ command: Command.Ask, generation: UInt32, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         let (connection, user) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal.user)
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + command.timeout
         requests[number] = PendingRequest(
-            connection: connection, reference: reference, topic: command.topic, deadline: deadline,
-            payload: command.payload, user: user)
+            connection: connection, reference: reference, topic: command.topic, generation: generation,
+            deadline: deadline, payload: command.payload, user: user)
         quota.add(bytes: command.payload.count, from: user)
         clients[connection, default: Client()].asked.insert(number)
         sessions[sessionIndex].deferReply()
@@ -102,7 +105,9 @@ package struct RequestRouter {
     ) {
         guard let request = requests[number] else { return }
         responders[request.topic]?.avoid(peers.unreachable.nodes)
-        let chosen = responders[request.topic]?.choose { !request.tried.contains($0.address.session) }
+        let chosen = responders[request.topic]?.choose { responder in
+            responder.serves(generation: request.generation) && !request.tried.contains(responder.address.session)
+        }
         guard let address = chosen else {
             let failure: RequestFailure =
                 if request.hasMetBusy {
@@ -211,7 +216,7 @@ package struct RequestRouter {
             guard let address = ConnectionAddress(event) else { return }
             let requests = responders[topic]?[session]?.requests ?? []
             responders[topic, default: LoadBalancer(home: location.origin.node)].insert(
-                Responder(address: address, requests: requests))
+                Responder(address: address, generation: ResponderGeneration.decode(event.entry), requests: requests))
         case .left:
             let orphaned = responders[topic]?.remove(session)?.requests ?? []
             if responders[topic]?.isEmpty == true { responders[topic] = nil }
@@ -307,18 +312,23 @@ package struct RequestRouter {
     }
 
     /// Announces a connection as a responder for a topic. It gets no requests until its subscription is active.
-    package mutating func registerResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+    package mutating func registerResponder(
+        _ name: TopicName, generation: UInt32, _ participant: Participant, _ turn: inout Turn
+    ) {
         guard clients[participant.connection]?.registrations[name] == nil else { return }
         clients[participant.connection, default: Client()].registrations[name] = false
         counts.add(to: participant.connection, user: participant.user)
         let address = ConnectionAddress(participant, at: location)
-        let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: address.announcement)
+        let entry = PresenceEntry(
+            user: ResponderGeneration.encode(generation), since: turn.now.wall, state: address.announcement)
         turn.emit(.announce([.set(PresenceKey(.responder, in: name, connection: participant.session), entry)]))
     }
 
     /// Marks a responder's subscription as active, so that it can receive requests.
-    package mutating func activateResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
-        registerResponder(name, participant, &turn)
+    package mutating func activateResponder(
+        _ name: TopicName, generation: UInt32, _ participant: Participant, _ turn: inout Turn
+    ) {
+        registerResponder(name, generation: generation, participant, &turn)
         clients[participant.connection]!.registrations[name] = true
     }
 
@@ -430,11 +440,17 @@ package struct RequestRouter {
 /// A connection that answers a topic's requests.
 private struct Responder: Assignee {
     let address: ConnectionAddress
+    /// The generation of the topic to which the responder subscribed; nil if its node is too old to announce it.
+    let generation: UInt32?
     /// The requests from this loop's clients that the responder must still answer.
     var requests: Set<UInt64> = []
 
     var load: Int { requests.count }
     var isResting: Bool { false }
+
+    /// Whether the responder may get requests to this generation of the topic. An earlier or later topic with the same
+    /// name can belong to another user.
+    func serves(generation wanted: UInt32) -> Bool { generation == nil || generation == wanted }
 }
 
 /// A pending request of one of this loop's clients.
@@ -442,6 +458,8 @@ private struct PendingRequest {
     let connection: ConnectionID
     let reference: RequestReference
     let topic: TopicName
+    /// The generation that the topic had when the requester's permission was checked.
+    let generation: UInt32
     let deadline: MonotonicTime
     /// Kept so that the request can be sent to another responder.
     let payload: [UInt8]

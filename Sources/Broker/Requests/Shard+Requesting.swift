@@ -6,6 +6,7 @@ extension Shard {
         _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
+        let generation: UInt32
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
                 // A missing `$query/translate` topic means that no service translates natural-language questions into
@@ -18,10 +19,11 @@ extension Shard {
                 access.requestRefusal(on: command.topic, topics[topic].definition, for: principal)
                 ?? requests.refusal(of: command, from: connection, user: principal.user)
             if let refusal { throw refusal }
+            generation = topics[topic].definition.generation
         } catch {
             return turn.refuse(error, connection, reference)
         }
-        requests.ask(command, reference, sessionIndex, avoiding: peers, &sessions, &turn)
+        requests.ask(command, generation: generation, reference, sessionIndex, avoiding: peers, &sessions, &turn)
     }
 
     /// Returns the reason why a connection cannot answer a topic's requests; nil if it can.

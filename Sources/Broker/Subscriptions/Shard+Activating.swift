@@ -58,7 +58,8 @@ extension Shard {
             task.filter, task.presence, before: before, sessions[sessionIndex].participant, channel: task.channel,
             &turn)
         if task.responds {
-            requests.activateResponder(name, sessions[sessionIndex].participant, &turn)
+            let generation = topics[topic].definition.generation
+            requests.activateResponder(name, generation: generation, sessions[sessionIndex].participant, &turn)
         } else {
             requests.unregisterResponder(name, sessions[sessionIndex].participant, &turn)
         }

@@ -272,11 +272,37 @@ extension Shard {
             preconditionFailure("only a topic has responders and groups")
         }
         let participant = sessions[sessionIndex].participant
-        if task.responds { requests.registerResponder(name, participant, &turn) }
-        if let group = task.group {
+        // The topic may have been deleted or changed while the subscription waited.
+        if task.responds, mayRespond(sessionIndex, in: name), let generation = topics[name]?.definition.generation {
+            requests.registerResponder(name, generation: generation, participant, &turn)
+        }
+        if let group = task.group, mayJoinGroup(sessionIndex, in: name) {
             memberships.join(GroupKey(name, group), ackTimeout: group.timeout, participant, &turn)
         }
         subscriptions.awaitAnnouncements(of: id, &turn)
+    }
+
+    /// Withdraws the announcements of responders and group members that are not live yet, if the topic is gone or they
+    /// have lost their access to it. Their setup continues, and its last step checks the access again.
+    func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
+        for task in subscriptions.announcingTasks(in: name) {
+            guard let sessionIndex = sessions.index(of: task.connection) else { continue }
+            let participant = sessions[sessionIndex].participant
+            if task.responds, !mayRespond(sessionIndex, in: name) {
+                requests.unregisterResponder(name, participant, &turn)
+            }
+            if task.group != nil, !mayJoinGroup(sessionIndex, in: name) { memberships.leave(name, participant, &turn) }
+        }
+    }
+
+    private func mayRespond(_ sessionIndex: SessionIndex, in name: TopicName) -> Bool {
+        guard let topic = topics.index(of: name), readRefusal(sessionIndex, topic) == nil else { return false }
+        return answerRefusal(sessionIndex, topic) == nil
+    }
+
+    private func mayJoinGroup(_ sessionIndex: SessionIndex, in name: TopicName) -> Bool {
+        guard let topic = topics.index(of: name), readRefusal(sessionIndex, topic) == nil else { return false }
+        return memberRefusal(sessionIndex, topic, acknowledges: false) == nil
     }
 
     /// Refuses a cursor that points past the end of the partition to which this node is writing. With such a cursor,

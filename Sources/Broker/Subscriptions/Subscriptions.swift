@@ -14,6 +14,8 @@ package struct Subscriptions {
     /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
     private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
+    /// The keys of `tasks` that set up a responder or a group member, by topic.
+    private var announcing: [TopicName: Set<SubscribeTask.ID>] = [:]
     private var interests: Interests
 
     /// - Parameter interestLimit: how long a subscription waits for other nodes to confirm its announcement.
@@ -96,6 +98,12 @@ package struct Subscriptions {
         _modify { yield &tasks[id] }
     }
 
+    /// The tasks that set up a responder or a group member in a topic, oldest first.
+    func announcingTasks(in topic: TopicName) -> [SubscribeTask] {
+        guard let ids = announcing[topic] else { return [] }
+        return ids.sorted().compactMap { tasks[$0] }
+    }
+
     /// Stores the setup state (the task) of a subscription that cannot be activated immediately.
     mutating func insertTask(
         _ task: SubscribeTask, as id: SubscribeTask.ID, of sessionIndex: SessionIndex, _ sessions: inout Sessions
@@ -106,6 +114,7 @@ package struct Subscriptions {
         sessions[sessionIndex].tasks[task.filter, default: []].insert(id)
         task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
         tasks[id] = task
+        if task.responds || task.group != nil, let name = task.filter.exact { announcing[name, default: []].insert(id) }
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
@@ -114,6 +123,10 @@ package struct Subscriptions {
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
+        if let name = task.filter.exact {
+            announcing[name]?.remove(id)
+            if announcing[name]?.isEmpty == true { announcing[name] = nil }
+        }
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
         if let sessionIndex = sessions.index(of: task.connection) {
             sessions[sessionIndex].tasks[task.filter]?.remove(id)

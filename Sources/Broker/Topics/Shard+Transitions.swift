@@ -68,7 +68,9 @@ extension Shard {
     /// Makes sessions stop following and querying a topic that they may no longer read.
     private func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followerSessions { checkFeedAccess(sessionIndex, topic, &turn) }
-        if let name = topics[ifKnown: topic]?.name { checkQueries(queries.running(on: name), &turn) }
+        guard let name = topics[ifKnown: topic]?.name else { return }
+        checkPendingAnnouncements(in: name, &turn)
+        checkQueries(queries.running(on: name), &turn)
     }
 
     /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to it by name are notified.
@@ -89,6 +91,7 @@ extension Shard {
         }
         presence.topicEnded(name, &turn)
         topics.remove(topic)
+        checkPendingAnnouncements(in: name, &turn)
         checkQueries(queries.running(on: name), &turn)
         if let letters = name.deadLetters.flatMap({ topics.index(of: $0) }) { checkReaders(of: letters, &turn) }
     }

@@ -39,7 +39,7 @@ struct RequestRouterTests {
         var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
-        router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         if isQueued { router.responderChanged(responder("x"), &sessions, &turn) }
         for case .peerMessage(.unanswered(let id, let reason, let session), _, _) in turn.effects {
             router.unanswered(id, reason, from: session, avoiding: Peers(), &sessions, &turn)
@@ -53,7 +53,7 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
-        for _ in 0..<2 { router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn) }
+        for _ in 0..<2 { router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn) }
         #expect(turn.words == ["request for x to node 2", "request for y to node 2"])
         let id = requests(in: turn)[0].id
         router.replied(id, Array("5".utf8), isLast: true, from: "y", &sessions, &turn)
@@ -70,12 +70,28 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
-        router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         let id = requests(in: turn)[0].id
         router.unanswered(id, .busy, from: "x", avoiding: Peers(), &sessions, &turn)
         #expect(turn.words == ["request for x to node 2", "request for y to node 2"])
         router.responderChanged(responder("y", .left), &sessions, &turn)
         #expect(turn.words.count == 3 && turn.words[2].hasPrefix("1 refused NO_RESPONDER"))
+    }
+
+    @Test("go only to a responder of the same generation of the topic", arguments: [1, 2, 3] as [UInt32])
+    func generations(asked: UInt32) {
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
+        var (sessions, slots) = sessions(1)
+        var turn = Turn()
+        router.activateResponder(service, generation: 2, Participant(2), &turn)
+        for case .announce(let changes) in turn.effects {
+            for case .set(let key, let entry) in changes {
+                let event = PresenceEvent(.joined, key, entry, node: "b", id: NodeID(rawValue: 2), count: 1)
+                router.responderChanged(event, &sessions, &turn)
+            }
+        }
+        router.ask(ask(), generation: asked, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        #expect(turn.words.last?.hasPrefix(asked == 2 ? "request for s2" : "1 refused NO_RESPONDER") == true)
     }
 
     @Test("are withdrawn when the requester closes")
@@ -84,7 +100,7 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.responderChanged(responder("x"), &sessions, &turn)
-        router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         router.closed(slots[0], &sessions, &turn)
         #expect(turn.words.last == "withdrawn from x to node 2" && turn.nextDeadline > .zero)
     }
@@ -98,10 +114,10 @@ struct RequestRouterTests {
         let request = RoutedRequest(
             id: id, connection: .number(1), session: "s1", topic: service, user: "bob", timeout: .seconds(1),
             payload: Array("1".utf8))
-        router.registerResponder(service, Participant(1), &turn)
+        router.registerResponder(service, generation: 1, Participant(1), &turn)
         router.deliverToResponder(request, sessions, &turn)
         #expect(turn.words == ["set responder service s1", "another peer message to node 2"])
-        router.activateResponder(service, Participant(1), &turn)
+        router.activateResponder(service, generation: 1, Participant(1), &turn)
         router.deliverToResponder(request, sessions, &turn)
         #expect(turn.words.dropFirst(2) == ["1 request service 1 by bob"] && router.announcedCount == 1)
     }
