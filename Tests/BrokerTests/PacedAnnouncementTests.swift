@@ -55,6 +55,23 @@ struct PacedAnnouncementTests {
         #expect(later.count == 1_000, "only the departures from other topics were still waiting")
     }
 
+    @Test("announces at once the departure of a waiting member that may not read the new topic")
+    func refusedWaitingMember() {
+        let guest = bench.open(8, Principal(user: "bob", roles: ["user"]))
+        bench.create("room")
+        var subscribe = Command.Subscribe(filters: [filter("room")], presence: .member)
+        subscribe.channel.missingTopic = .wait
+        bench.send(.subscribe(subscribe), from: guest)
+        bench.settle()
+        _ = bench.ledger.destroyTopic(topic("room"), authorizedBy: nil)
+        bench.deliver()
+        bench.settle()
+        #expect(announced() == ["set member room s8"])
+        closeMembers()
+        bench.create("room", mask: .ownerOnly)
+        #expect(announced().contains("remove member room s8"))
+    }
+
     @Test("announces the end of closed connections in batches")
     func closing() {
         closeMembers()

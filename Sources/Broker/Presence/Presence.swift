@@ -324,6 +324,11 @@ package struct Presence {
     /// would see the old members and their states.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
+        announceDepartures(from: name, &turn)
+    }
+
+    /// Announces the waiting departures from a topic at once, regardless of the rate limit.
+    mutating func announceDepartures(from name: TopicName, _ turn: inout Turn) {
         for key in departures.removeAll(in: name) { turn.emit(.announce([.remove(key)])) }
     }
 

@@ -31,6 +31,9 @@ extension Shard {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         joinWaiting(topic, &turn)
+        // Members that waited for the topic may have left, or may not be allowed to read it. Its owner must not see
+        // their states.
+        presence.announceDepartures(from: definition.name, &turn)
     }
 
     /// Updates a topic's definition. This happens when the topic's settings change. It also happens when two nodes
