@@ -8,7 +8,7 @@ import json
 import pytest
 from websockets.exceptions import ConnectionClosed
 
-from bystanders import cpu_seconds
+from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
 from live import Refused, connect
 from tokens import token
@@ -181,3 +181,20 @@ def test_the_filters_of_subscriptions_are_limited_in_bytes(node, connect_client,
             client.subscribe(room, filters={"text": room + "x" * 60_000})
             accepted += 1
     assert accepted == (4 << 20) // 60_000
+
+
+@pytest.mark.parametrize("method", ["cluster", "get-topic"])
+def test_the_requests_of_closed_connections_do_not_pile_up(one_loop, wire, method):
+    ask_all(wire, "create-topic", [{"topicName": "news"}])
+    request = {"method": method, "attributes": {"topicName": "news"} if method == "get-topic" else {}}
+    ask_all(wire, method, [request["attributes"]])
+    flood = masked(0x81, json.dumps(request).encode()) * 10_000 + masked(0x88, b"")
+    before = memory(one_loop)
+    for _ in range(15):
+        with contextlib.closing(Wire(one_loop)) as flooder, contextlib.suppress(ConnectionError):
+            flooder.socket.sendall(flood)
+            while flooder.socket.recv(1 << 20):
+                pass
+        # Without a limit, each connection leaves about 30 MiB behind.
+        assert memory(one_loop) - before < 150 << 20
+    ask_all(wire, method, [request["attributes"]] * 200)

@@ -234,6 +234,12 @@ package final class Shard {
 
     // MARK: Time and durability
 
+    /// The session that a pending read answers; nil if the result is needed even after a session has closed.
+    package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
+
+    /// Forgets a pending read of a closed session. The shard then expects no result for it.
+    package func cancelRead(_ id: ReadID) { agenda.cancelRead(id) }
+
     /// The number of pending requests on a connection.
     package func pendingCount(of connection: ConnectionID) -> Int {
         sessions.index(of: connection).map { sessions[$0].pendingCount } ?? 0

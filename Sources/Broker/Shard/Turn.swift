@@ -91,6 +91,22 @@ struct Agenda {
     /// The time of the next deadline; the distant future if there is none.
     var nextDeadline: MonotonicTime { deadlines.next }
 
+    /// The session that a pending read answers; nil if the result is needed even after a session has closed.
+    func connection(awaiting id: ReadID) -> ConnectionID? {
+        guard let purpose = reads[id] else { return nil }
+        switch purpose {
+        case .resolve(_, let connection, _), .follow(let connection, _), .history(let connection, _, _, _, _),
+            .row(let connection, _, _, _, _), .retained(let connection, _), .numbered(let connection, _, _, _),
+            .describe(let connection, _, _, _), .presence(let connection, _, _), .cluster(let connection, _),
+            .figures(let connection, _):
+            return connection
+        case .removal, .bookmark, .followedFigures, .trace, .group, .groupRecords, .consumer, .consumerRecords:
+            return nil
+        }
+    }
+
+    mutating func cancelRead(_ id: ReadID) { reads[id] = nil }
+
     fileprivate mutating func nextNumber() -> UInt64 {
         lastNumber += 1
         return lastNumber

@@ -18,16 +18,19 @@ extension FrontLoop {
         case .verify(let connection, let reference, let token):
             verified(connection, reference, authentication.principal(forLaterToken: token, at: settings.clock().wall))
         case .read(let id, let read):
-            services.read(read) { [port] result in port.run { $0.page(id, result) } }
+            enqueue(id, as: .logRead) { [services, port] in
+                services.read(read) { result in port.run { $0.page(id, result) } }
+            }
         case .describe(let id, let topic):
-            services.describe(topic) { [port] result in port.run { $0.described(id, result) } }
+            enqueue(id, as: .description) { [services, port] in
+                services.describe(topic) { result in port.run { $0.described(id, result) } }
+            }
         case .query(let id, let task):
             let owner = QuotaOwner(user: task.user, address: address(of: task.connection))
             queries[id] = services.query(task, for: owner) { [port] result in port.run { $0.queried(id, result) } }
         case .resumeQuery(let id): queries[id]?.resume()
         case .cancelQuery(let id): queries.removeValue(forKey: id)?.cancel()
-        case .report(let id):
-            services.report { [port] result in port.run { $0.reported(id, result) } }
+        case .report(let id): requestReport(id)
         case .interest(let id, let added, let removed):
             services.announceInterest(loop: index, added: added, removed: removed) { [port] in
                 port.run { $0.interestConfirmed(id) }
@@ -39,7 +42,9 @@ extension FrontLoop {
             if case .reply(_, let payload, _, _) = peerMessage { queuedReplies.add(payload) }
             services.send(peerMessage, to: node, loop: loop, from: index)
         case .presence(let id, let topic, let limit):
-            services.presence(of: topic, limit: limit) { [port] result in port.run { $0.presenceListed(id, result) } }
+            enqueue(id, as: .presenceList) { [services, port] in
+                services.presence(of: topic, limit: limit) { result in port.run { $0.presenceListed(id, result) } }
+            }
         case .hold(let connection): client(connection)?.pauseReading()
         case .release(let connection): client(connection)?.resumeReading()
         case .record(let action, let user, let connection):

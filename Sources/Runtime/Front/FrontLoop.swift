@@ -51,6 +51,10 @@ package final class FrontLoop {
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
+    private var logReads = ServiceQueue(limit: ServiceQueue.readLimit)
+    private var descriptions = ServiceQueue(limit: ServiceQueue.lookupLimit)
+    private var presenceLists = ServiceQueue(limit: ServiceQueue.lookupLimit)
+    private var sharedReport = SharedReport()
     private let shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
@@ -216,6 +220,21 @@ package final class FrontLoop {
         stopDirectSend(connection)
         owners[Int(connection.index)] = nil
         freeIndexes.append(connection.index)
+        for id in logReads.removeWaiting(of: connection) { shard.cancelRead(id) }
+        for id in descriptions.removeWaiting(of: connection) { shard.cancelRead(id) }
+        for id in presenceLists.removeWaiting(of: connection) { shard.cancelRead(id) }
+    }
+
+    /// Starts a job outside the loop when it is its session's turn. A job without a session starts at once, and a job
+    /// of a closed session never starts.
+    func enqueue(_ id: ReadID, as kind: ServiceQueue.Kind, start: @escaping () -> Void) {
+        guard let connection = shard.connection(awaiting: id) else { return start() }
+        guard owner(connection) != nil else { return shard.cancelRead(id) }
+        switch kind {
+        case .logRead: logReads.add(id, of: connection, start: start)
+        case .description: descriptions.add(id, of: connection, start: start)
+        case .presenceList: presenceLists.add(id, of: connection, start: start)
+        }
     }
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
@@ -284,6 +303,7 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
+        logReads.finish(id)
         pages.append((id, result))
         if !arePagesDue { processPages() }
     }
@@ -306,6 +326,7 @@ package final class FrontLoop {
     }
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
+        descriptions.finish(id)
         shard.described(id, result, into: &effects)
         executeEffects()
     }
@@ -322,9 +343,23 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    func reported(_ id: ReadID, _ result: Result<StatusReport, Refusal>) {
-        shard.reported(id, result, at: settings.clock(), into: &effects)
-        executeEffects()
+    func requestReport(_ id: ReadID) {
+        sharedReport.add(id)
+        startReportIfDue()
+    }
+
+    private func startReportIfDue() {
+        guard sharedReport.startIfDue() else { return }
+        services.report { [port] result in port.run { $0.reported(result) } }
+    }
+
+    private func reported(_ result: Result<StatusReport, Refusal>) {
+        let now = settings.clock()
+        for id in sharedReport.finish() {
+            shard.reported(id, result, at: now, into: &effects)
+            executeEffects()
+        }
+        startReportIfDue()
     }
 
     func interestConfirmed(_ id: InterestID) {
@@ -426,6 +461,7 @@ package final class FrontLoop {
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
+        presenceLists.finish(id)
         presenceInbox.append(.list(id, result))
         processPresence()
     }
@@ -532,6 +568,8 @@ package final class FrontLoop {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         bodyCache = BodyCache()
+        // A read of a damaged range waits for the repair, which can take a long time.
+        logReads.releaseSlowJobs()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic

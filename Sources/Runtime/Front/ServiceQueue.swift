@@ -1,0 +1,81 @@
+import Broker
+import DequeModule
+
+/// Limits how many jobs of one kind, such as reads of the log, a loop's sessions have in flight outside the loop.
+///
+/// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
+/// any number of jobs. Further jobs wait here, where sessions take turns and the jobs of a closed session are dropped.
+/// The broker limits the number of jobs of each session.
+struct ServiceQueue {
+    /// The maximum number of log reads in flight.
+    static let readLimit = 256
+    /// The maximum number of topic descriptions in flight, and also of presence lists.
+    static let lookupLimit = 32
+
+    /// The kinds of jobs. A loop has one queue for each.
+    enum Kind {
+        case logRead, description, presenceList
+    }
+
+    private struct Job {
+        let id: ReadID
+        let start: () -> Void
+    }
+
+    private let limit: Int
+    /// The jobs that count toward the limit, each with the value of `round` at its start.
+    private var inFlight: [ReadID: Int] = [:]
+    private var round = 0
+    /// The waiting jobs of each session. No queue is empty.
+    private var waiting: [ConnectionID: Deque<Job>] = [:]
+    /// The sessions that have waiting jobs, in the order of their turns. It may also contain closed sessions.
+    private var turns = Deque<ConnectionID>()
+
+    init(limit: Int) { self.limit = limit }
+
+    /// Calls `start` now, or when it is the session's turn. `start` must not access the queue.
+    mutating func add(_ id: ReadID, of connection: ConnectionID, start: @escaping () -> Void) {
+        guard inFlight.count >= limit else {
+            inFlight[id] = round
+            return start()
+        }
+        if waiting[connection] == nil { turns.append(connection) }
+        waiting[connection, default: Deque<Job>()].append(Job(id: id, start: start))
+    }
+
+    /// Records that a job has ended, and starts the next one.
+    mutating func finish(_ id: ReadID) {
+        inFlight[id] = nil
+        startWaiting()
+    }
+
+    /// Drops the waiting jobs of a closed session, and returns their ids.
+    mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
+        guard let jobs = waiting.removeValue(forKey: connection) else { return [] }
+        if turns.count > 2 * waiting.count {
+            let open = turns.filter { waiting[$0] != nil }
+            turns = Deque(open)
+        }
+        return jobs.map { $0.id }
+    }
+
+    /// Stops counting the jobs that were already in flight at the previous call, so that they cannot block all others.
+    mutating func releaseSlowJobs() {
+        let current = round
+        inFlight = inFlight.filter { $0.value == current }
+        round += 1
+        startWaiting()
+    }
+
+    private mutating func startWaiting() {
+        while inFlight.count < limit, let connection = turns.popFirst() {
+            guard var jobs = waiting.removeValue(forKey: connection), let job = jobs.popFirst() else { continue }
+            if !jobs.isEmpty {
+                waiting[connection] = jobs
+                turns.append(connection)
+            }
+            inFlight[job.id] = round
+            job.start()
+        }
+    }
+}
