@@ -4,9 +4,18 @@
 readonly oldest_swift=6.3
 # shellcheck disable=SC2034 # used by the scripts that source this file
 program=.build/release/roost
-readonly build_log=.build/roost-build.log
+build_log=.build/roost-build.log
+build_niceness=0
 # Line tables are enough for backtraces and profiles, and compile much faster than full debug information.
 readonly build_flags=(-c release -debug-info-format none -Xswiftc -gline-tables-only)
+# The additional flags of a quick build, which does not optimize. The last one avoids a compiler bug: see
+# safeReadAccessors in Package.swift.
+readonly quick_flags=(-Xswiftc -Onone -Xcc -O0 -Xswiftc -gnone -Xswiftc -no-emit-module-separately-wmo
+  -Xswiftc -assert-config -Xswiftc Release -Xswiftc -DUNOPTIMIZED
+  -Xswiftc -Xfrontend -Xswiftc -disable-large-loadable-types-reg2mem)
+# This file exists from the start of a quick build until an optimized build has replaced the program. It is empty
+# until that optimized build begins.
+readonly quick_mark=.build/unoptimized
 
 # Exits with an error unless there is a Swift compiler that is new enough.
 need_compiler() {
@@ -29,6 +38,27 @@ readonly module_costs="Runtime 274 Broker 170 BrokerTests 129 RuntimeTests 114 J
   SimulationTests 27 WebSocket 26 NIOSSL 26 WebSocketTests 23"
 # The CPU time of all other modules together.
 readonly small_costs=500
+# The share of its time that a Swift module needs in a quick build. C files need almost as long as in an optimized one.
+readonly quick_share=0.25
+
+# Waits until no other tool builds in this folder, and keeps the others out until unlock_build. The lock is the file
+# descriptor 9, which long-running children must close. Does nothing if this tool has the lock already.
+lock_build() {
+  [ "$has_build_lock" = no ] || return 0
+  mkdir -p .build
+  exec 9>.build/roost-build.lock
+  flock -n 9 || { say "Waiting for another build in this folder, such as the background build of Tools/up"; flock 9; }
+  has_build_lock=yes
+}
+has_build_lock=no
+
+unlock_build() {
+  exec 9>&-
+  has_build_lock=no
+}
+
+# Whether a program was built without optimization. Only such a program contains this warning. Argument: its file.
+is_unoptimized() { grep -qF 'this program was built without optimization' "$1" 2>/dev/null; }
 
 # Builds the program and the tests.
 build_release() { build --build-tests; }
@@ -36,20 +66,33 @@ build_release() { build --build-tests; }
 # Builds only the program.
 build_program() { build --product roost; }
 
+# Builds only the program, without optimization. This takes about half as long. Call lock_build first.
+build_quickly() {
+  : >"$quick_mark"
+  build --product roost "${quick_flags[@]}"
+}
+
+# Whether these arguments of `swift build` ask for a quick build.
+is_quick() { [[ " $* " == *" -Onone "* ]]; }
+
 # Prints the progress of a build from scratch in thousandths. Reads the build log from standard input; the arguments are
 # those of `swift build`. It uses the cost of each module, because the steps have very different durations.
 share_done() {
-  awk -v costs="$module_costs" -v total="$small_costs" -v tests="$([[ " $* " == *" --build-tests "* ]] && echo 1 || echo 0)" '
+  awk -v costs="$module_costs" -v total="$small_costs" \
+    -v tests="$([[ " $* " == *" --build-tests "* ]] && echo 1 || echo 0)" \
+    -v scale="$(is_quick "$@" && echo "$quick_share" || echo 1)" '
     BEGIN {
+      c_file = scale == 1 ? 0.45 : 0.7
+      if (scale != 1) total *= 0.78
       count = split(costs, words, /[ \n]+/)
       for (i = 1; i < count; i += 2) {
-        cost[words[i]] = words[i + 1]
-        if (tests || words[i] !~ /Tests$|^Simulator$/) total += words[i + 1]
+        cost[words[i]] = scale * words[i + 1]
+        if (tests || words[i] !~ /Tests$|^Simulator$/) total += cost[words[i]]
       }
     }
     $1 ~ /^\[/ && $2 == "Compiling" {
-      if (NF == 3) { done += 0.45; next }
-      if (!seen[$3]++) done += $3 in cost ? cost[$3] : 6
+      if (NF == 3) { done += c_file; next }
+      if (!seen[$3]++) done += $3 in cost ? cost[$3] : scale * 6
     }
     END { printf "%d\n", done < total ? 1000 * done / total : 999 }'
 }
@@ -67,16 +110,22 @@ progress() {
 build() {
   # The remaining time is estimated only for a build from scratch, because the log does not show what an earlier build
   # has already done.
-  local is_first=no
+  local is_first=no had_lock=$has_build_lock
+  lock_build
   [ -e .build/release ] || is_first=yes
-  mkdir -p .build
-  if [ -x "$program" ]; then
+  if is_quick "$@"; then
+    say "Building without optimization, to start sooner. This takes about 9 minutes on 2 cores."
+  elif [ -e "$quick_mark" ]; then
+    [ -s "$quick_mark" ] || is_first=yes
+    echo optimizing >"$quick_mark"
+    say "Building with optimization. This takes 15 to 25 minutes on 2 cores (2 to 5 on a larger machine)."
+  elif [ -x "$program" ]; then
     say "Building what has changed"
   else
-    say "Building. A first build takes 10 to 25 minutes on 2 cores (2 to 5 on a larger machine)."
+    say "Building. A first build takes 15 to 25 minutes on 2 cores (2 to 5 on a larger machine)."
   fi
   local began=$SECONDS builder last='' step shown=0 code=0 share=0 before=0 expected=0
-  swift build "${build_flags[@]}" "$@" >"$build_log" 2>&1 &
+  nice -n "$build_niceness" swift build "${build_flags[@]}" "$@" >"$build_log" 2>&1 9>&- &
   builder=$!
   # Background processes of a script ignore Ctrl-C, so the build must be stopped explicitly.
   trap 'kill -TERM "$builder" 2>/dev/null; wait "$builder"; printf "\n"; exit 130' INT TERM
@@ -103,6 +152,8 @@ build() {
     fail "The build failed after $(elapsed "$began")." "The complete log is $build_log."
   fi
   [ -x "$program" ] || fail "The build did not create $program." "The complete log is $build_log."
+  is_quick "$@" || rm -f "$quick_mark"
+  [ "$had_lock" = yes ] || unlock_build
   say "Built in $(elapsed "$began")"
 }
 

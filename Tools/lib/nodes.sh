@@ -65,7 +65,7 @@ start_node() {
     --listen "127.0.0.1:$((first + number - 1))" \
     --gossip "127.0.0.1:$((first + 999 + number))" --bus "127.0.0.1:$((first + 1999 + number))" \
     "${joins[@]}" --cluster-key-file "$PWD/$home/cluster.key" \
-    >"$home/node-$number.out" 2>"$home/node-$number.log" </dev/null &
+    >"$home/node-$number.out" 2>"$home/node-$number.log" </dev/null 9>&- &
   echo $! >"$home/node-$number.pid"
   disown $! # prevents the shell's own message when it exits
 }
@@ -79,7 +79,8 @@ await_ready() {
     [ "$SECONDS" -lt "$deadline" ] || trouble="was not ready within $ready_limit s"
     if [ -n "$trouble" ] && ! grep -q '^ready ' "$home/node-$1.out"; then
       tail -n 10 "$home/node-$1.out" "$home/node-$1.log" >&2
-      stop_nodes
+      # During a restart, the other nodes are healthy and keep running.
+      [ -e "$home/restarting" ] || stop_nodes
       fail "node-$1 $trouble; the end of its log is above." "Its log is $home/node-$1.log; its data is $home/node-$1/."
     fi
     sleep 0.1
@@ -89,8 +90,21 @@ await_ready() {
 # Waits until all members are alive and have the same data. Exits with an error if this takes too long. Argument: first
 # port.
 await_same() {
-  "$program" cluster await --within 120 --url "http://127.0.0.1:$1" >/dev/null || fail \
+  local token=${ROOST_TOKEN:-}
+  # The command succeeds only if roost.yaml configures a secret. The nodes then need the token.
+  [ -n "$token" ] || token=$("$program" token --sub up --role admin 2>/dev/null) || true
+  env ${token:+ROOST_TOKEN="$token"} "$program" cluster await --within 120 --url "http://127.0.0.1:$1" \
+    >/dev/null || fail \
     "The nodes do not have the same data, so no node was restarted." "See:  $program cluster --url http://127.0.0.1:$1"
+}
+
+# Exits with an error unless all nodes are running. Argument: count.
+need_all_nodes() {
+  local number
+  for ((number = 1; number <= $1; number++)); do
+    node_pid "$number" >/dev/null || fail "node-$number is not running, so the others cannot be restarted one by one." \
+      "Its log is $home/node-$number.log. To start all nodes again:  Tools/up stop; Tools/up"
+  done
 }
 
 # Restarts the nodes one after another while the others continue. Arguments: count, first port.
@@ -142,9 +156,47 @@ start_balancer() {
   fail "The balancer did not start; the end of its log is above."
 }
 
-# Stops the balancer and all nodes that this folder started. Signals all of them first, then waits.
+# Starts the optimizer: a background job that builds the optimized program, and then restarts the nodes with it.
+start_optimizer() {
+  setsid Tools/up restart --in-background >"$home/optimizer.log" 2>&1 </dev/null &
+  echo $! >"$home/optimizer.pid"
+  disown $!
+  # The process can be recognized only after it has started the script.
+  until optimizer_pid >/dev/null || ! kill -0 $! 2>/dev/null; do sleep 0.1; done
+}
+
+# The pid of this folder's optimizer, if it is running.
+optimizer_pid() {
+  local pid
+  pid=$(cat "$home/optimizer.pid" 2>/dev/null) || return 1
+  [[ $pid =~ ^[0-9]+$ ]] || return 1
+  [ "$(readlink "/proc/$pid/cwd" 2>/dev/null)" = "$(pwd -P)" ] || return 1
+  tr '\0' '\n' <"/proc/$pid/cmdline" 2>/dev/null | grep -qxF -- --in-background || return 1
+  echo "$pid"
+}
+
+# Stops the optimizer and its compilers. The next build continues where this one stopped.
+stop_optimizer() {
+  local pid file status state session is_running=yes
+  pid=$(optimizer_pid) || return 0
+  [ "$pid" != $$ ] || return 0
+  # Each compiler has its own process group, but all of them are in the optimizer's session. The nodes are not.
+  while [ "$is_running" = yes ]; do
+    is_running=no
+    for file in /proc/[0-9]*/stat; do
+      read -r status 2>/dev/null <"$file" || continue
+      read -r state _ _ session _ <<<"${status##*) }"
+      if [ "$session" = "$pid" ] && [ "$state" != Z ] && kill -TERM "${status%% *}" 2>/dev/null; then is_running=yes; fi
+    done
+    sleep 0.1
+  done
+  rm -f "$home/optimizer.pid"
+}
+
+# Stops the optimizer, the balancer and all nodes that this folder started. Signals all nodes first, then waits.
 stop_nodes() {
   local number pid deadline=$((SECONDS + stop_limit))
+  stop_optimizer
   pid=$(balancer_pid) && kill -TERM "$pid" 2>/dev/null
   rm -f "$home/balancer.pid"
   for number in $(known_nodes); do

@@ -249,6 +249,9 @@ package enum Node {
     }
 
     private static func warn(_ configuration: NodeConfiguration, _ logger: Logger) {
+        #if UNOPTIMIZED || DEBUG
+            logger.warning("this program was built without optimization and is many times slower: do not measure it")
+        #endif
         if configuration.testEndpoints {
             logger.warning(
                 "test-endpoints is on: /echo returns everything that it receives; never use this in production",
