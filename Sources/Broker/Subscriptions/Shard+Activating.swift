@@ -264,8 +264,8 @@ extension Shard {
 }
 
 extension TopicPage {
-    /// The start cursor, moved back to just before any gaps. The client moves its cursor past a gap only when it
-    /// receives the report of that gap.
+    /// The start cursor, moved back to just before any gaps. A cursor after a gap would let the client skip the gap
+    /// without being told.
     var cursorBeforeGaps: Cursor {
         var startCursor = cursor
         for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }

@@ -39,8 +39,8 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Partitions that a summary entry in the cursor
-    /// marks as completely read are not checked.
+    /// Whether this loop has delivered every message up to `cursor`. Skips partitions that the client has read to their
+    /// end.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }

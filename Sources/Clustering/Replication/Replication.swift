@@ -210,7 +210,7 @@ package struct Replication {
 
     // MARK: Time
 
-    /// Performs everything that is due: heartbeats, resends, new connections, and pulls from other peers.
+    /// Does what is due: sends heartbeats, resends frames, opens connections, and asks peers for missing records.
     package mutating func advance(in turn: inout ReplicationTurn) {
         let isShortTaskDue = nextShortTask <= turn.now
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {

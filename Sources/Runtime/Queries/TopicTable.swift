@@ -69,8 +69,8 @@ final class TopicTable {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // The total appears in the statistics that the client receives. Report 0 instead if it may count rows that this
-        // user is not allowed to see.
+        // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
+        // reveal their number, so report 0.
         guardian.figures.sources[number].total = page.isRestricted && viewer != nil ? 0 : UInt64(page.total)
         return page
     }

@@ -61,7 +61,7 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var sniffer: Sniffer?
     /// The input that is buffered while this connection waits for the scheduler.
     private var held: ByteBuffer?
-    /// The time that TLS has spent on expensive reads since this connection last reported its time to the scheduler.
+    /// The time that TLS has spent on expensive reads, and that is not yet reported to the scheduler.
     private var debt = Duration.zero
     /// Whether this connection is in the scheduler's queue.
     private var isWaiting = false

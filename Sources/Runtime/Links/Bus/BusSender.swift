@@ -173,8 +173,8 @@ final class BusSender {
             end: busy.allSatisfy(\.isBlocked) ? deadline : now)
     }
 
-    /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data. A
-    /// socket holds no more data once it is ready to send again.
+    /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data.
+    /// When a socket is ready to send again, its buffer is empty.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()
