@@ -52,6 +52,17 @@ def test_nested_list_types_cannot_multiply_a_variable(socket):
     assert "100000 list items" in error(socket, query, v=[1] * 2_000)
 
 
+def test_a_variable_inside_a_literal_counts_towards_the_depth_of_a_message(socket, node, topic, connect_client):
+    connect_client(node).create(topic)
+    query = 'mutation ($v: JSON!) { publish(topic: "%s", message: %s) { id } }' % (topic, "[" * 32 + "$v" + "]" * 32)
+    assert "at most 64 levels" in error(socket, query, v=json.loads("[" * 33 + "]" * 33))
+    # Skip the `complete` of the first operation.
+    socket.send(json.dumps({"type": "ping"}))
+    while json.loads(socket.recv(LIMIT))["type"] != "pong":
+        pass
+    assert not error(socket, query, "2", v=json.loads("[" * 32 + "]" * 32))
+
+
 def test_a_name_has_at_most_255_characters(socket):
     assert "at most 255" in error(socket, "{ %s: __typename }" % ("x" * 256))
     assert not error(socket, "{ %s: __typename }" % ("x" * 255))

@@ -68,6 +68,12 @@ enum GraphQLCommands {
             topic: try arguments.topic("topic"), payload: arguments.json("message") ?? [],
             event: arguments.string("event") ?? "new-message", key: arguments.string("key"),
             messageID: arguments.string("messageId"))
+        // A literal and the variables inside it each have a depth limit, but together they can exceed it.
+        do throws(JSONError) { _ = try JSONView(parsing: publish.payload) } catch {
+            if case .tooDeep(_, let limit) = error {
+                throw GraphQLError("\"message\" may be nested at most \(limit) levels deep")
+            }
+        }
         if let level = arguments.string("ack").flatMap({ Acknowledgement(rawValue: $0.lowercased()) }) {
             publish.acknowledgement = level
         }
