@@ -3,14 +3,17 @@
 import http.client
 import json
 import re
+import signal
+import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from cluster import Cluster, eventually
-from crowd import closed, connection, frame, parsed, raw, refused, reset, response, upgrade
+from crowd import address, closed, connection, frame, parsed, raw, refused, reset, response, upgrade
 from live import LIMIT, Gone, Live, Refused, live
 from tokens import auth_flags, token
 from wire import masked
@@ -135,6 +138,49 @@ def test_connections_of_an_address_are_limited():
         eventually("new connections are accepted again", lambda: status(node)[0] == 101)
         for wire in held:
             reset(wire)
+
+
+def test_a_closed_connection_counts_until_its_request_has_finished():
+    flags = ["--limits-connections-per-address", "1", "--limits-exempt-addresses", "127.0.0.1/32"]
+    with Cluster(3, *flags) as cluster:
+        node, peers = cluster[0], cluster.nodes[1:]
+
+        def dial():
+            return socket.create_connection(address(node), LIMIT, source_address=("127.0.0.2", 0))
+
+        def upgrade_status():
+            with dial() as wire, wire.makefile("rb") as stream:
+                wire.sendall(upgrade(node))
+                return int(stream.readline().split()[1])
+
+        assert node.call("POST", "/api/v1/topics", {"name": "t"})[0] == 201
+        published = node.metric("roost_messages_published_total")
+        body = '{"message":1,"ack":"replicated"}'
+        head = f"Host: {node.front}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+        try:
+            for peer in peers:
+                peer.process.send_signal(signal.SIGSTOP)
+            abandoned = dial()
+            abandoned.sendall(f"POST /api/v1/topics/t/messages HTTP/1.1\r\n{head}\r\n{body}".encode())
+            eventually("the request waits", lambda: node.metric("roost_messages_published_total") > published)
+            reset(abandoned)
+            assert node.get("/healthz") == "ok\n"
+            assert upgrade_status() == 503
+        finally:
+            for peer in peers:
+                peer.process.send_signal(signal.SIGCONT)
+        eventually("the address may connect again", lambda: upgrade_status() == 101)
+
+
+def test_concurrent_requests_never_get_metrics_from_before_they_arrived():
+    with Cluster(1) as cluster, ThreadPoolExecutor(8) as pool:
+
+        def scrape(_):
+            # Each request opens a connection, so its answer must count more connections than the previous one.
+            counts = [cluster[0].metric("roost_connections_accepted_total") for _ in range(10)]
+            assert counts == sorted(set(counts))
+
+        list(pool.map(scrape, range(8)))
 
 
 def test_the_limit_per_address_does_not_apply_to_loopback():

@@ -59,12 +59,13 @@ package struct Front: Sendable {
         for port in ports { port.run { $0.logins = logins } }
         let gate = FrontGate()
         let drain = OperatorDrain(ports: ports)
+        let collectors = StatusCollectors(fronts: ports, services: services, drain: drain)
         let serving = HTTPServing(
             rest: RESTEndpoint(
                 fronts: byLoop, settings: settings, authentication: inUse, services: services,
-                logins: logins, gate: gate, drain: drain),
-            operations: OperationsEndpoint(fronts: ports, services: services, drain: drain), pages: PagesEndpoint(),
-            settings: settings,
+                logins: logins, gate: gate, drain: drain, collectors: collectors),
+            operations: OperationsEndpoint(collectors: collectors, services: services, drain: drain),
+            pages: PagesEndpoint(), settings: settings,
             authentication: inUse, gate: gate, logger: logger)
         let identity = services.identity
         let limits = SessionLimits(

@@ -677,8 +677,8 @@ package final class FrontLoop {
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 
-    /// Stops tracking a connection because it is becoming a ``ClientConnection``, and returns its permit. The caller
-    /// must call `end()` on the permit when the connection closes.
+    /// Stops tracking a connection and returns its permit. The caller must call `end()` on the permit when the
+    /// connection has closed and its work has finished.
     func removePermit(of channel: any Channel) -> ConnectionPermit? {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
     }

@@ -23,6 +23,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var framing: RequestFraming
     private var context: ChannelHandlerContext?
     private var stream: HTTPStream?
+    /// Nil if the HTTP side has never started.
+    private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
     /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
     private var held = ByteBuffer()
@@ -75,7 +77,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             parent: context.channel, carrier: self, isSecure: isSecure, budget: settings.requestBudget,
             halfClosedLimit: settings.halfClosedLimit)
         self.stream = stream
-        shared.http.serve(stream)
+        let holder = PermitHolder()
+        permitHolder = holder
+        shared.http.serve(stream) { holder.finish() }
         stream.activate()
     }
 
@@ -106,9 +110,13 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     /// Unregisters the connection from its loop, unless a ``ClientConnection`` has taken it over.
+    ///
+    /// The connection keeps its permit until its request handlers have finished. Otherwise a client could start any
+    /// number of requests, by disconnecting after each one.
     private func connectionEnded(_ context: ChannelHandlerContext) {
         end()
-        front.confined?.removeClosed(context.channel)
+        guard let permit = front.confined?.removePermit(of: context.channel) else { return }
+        if let permitHolder { permitHolder.hold(permit) } else { permit.end() }
     }
 
     private func end() {

@@ -16,15 +16,20 @@ struct HTTPTakeover: Sendable {
 
     /// Adds Hummingbird's handlers to the channel and serves its requests until it is closed. Must be called on the
     /// channel's event loop.
-    func serve(_ channel: any Channel) {
+    ///
+    /// - Parameter done: called on any thread when the channel is closed and no request handler is running.
+    func serve(_ channel: any Channel, done: @escaping @Sendable () -> Void) {
         let set = http.setup(channel: channel, logger: logger)
         set.whenComplete { [http, logger, served] result in
             switch result {
-            case .failure: channel.close(promise: nil)
+            case .failure:
+                channel.close(promise: nil)
+                done()
             case .success(let value):
                 served.add()
                 Task {
                     await http.handle(value: value, logger: logger)
+                    done()
                     served.end()
                 }
             }

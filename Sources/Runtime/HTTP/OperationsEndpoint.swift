@@ -4,14 +4,14 @@ import Model
 
 /// Health checks, metrics and the OpenAPI description. None of them requires authentication.
 struct OperationsEndpoint: Sendable {
-    let fronts: [FrontPort]
+    let collectors: StatusCollectors
     let services: any NodeServices
     let drain: OperatorDrain
 
     func addRoutes(to router: Router<RoostContext>) {
         router.get("/healthz") { _, _ in
             // Answers only after every event loop has answered; if a loop hangs, the probe times out.
-            for front in fronts { _ = await front.figures() }
+            _ = await collectors.figures.next()
             return Response.content(.ok, Array("ok\n".utf8), type: "text/plain; charset=utf-8")
         }
         router.get("/readyz") { _, _ in
@@ -21,26 +21,14 @@ struct OperationsEndpoint: Sendable {
             return .content(.serviceUnavailable, Array("\(reason)\n".utf8), type: "text/plain; charset=utf-8")
         }
         router.get("/metrics") { _, _ in
-            let metrics = await allMetrics()
-            return Response.content(
-                .ok, Array(metrics.exposition.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
+            let metrics = await collectors.metrics.next()
+            return Response.content(.ok, Array(metrics.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
         }
         for path: RouterPath in ["/openapi.json", "/api/v1/openapi.json"] {
             router.get(path) { request, _ in
                 PagesEndpoint.response(to: request, path: "/openapi.json", type: "application/json")
             }
         }
-    }
-
-    func allMetrics() async -> [Metric] { await frontMetrics() + services.metrics() }
-
-    /// The metrics of the client-facing server (``Front``), summed over its event loops.
-    private func frontMetrics() async -> [Metric] {
-        var sum = FrontFigures()
-        for front in fronts { sum.add(await front.figures()) }
-        let drained = Metric(
-            "roost_drained", .gauge, help: "1 while an operator has drained the node.", drain.isActive ? 1 : 0)
-        return sum.metrics + [drained]
     }
 }
 

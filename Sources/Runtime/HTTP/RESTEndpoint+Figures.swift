@@ -28,11 +28,8 @@ extension RESTEndpoint {
     /// safely expose it.
     func nodeStatus(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)
-        let report: StatusReport = try await withCheckedThrowingContinuation { continuation in
-            services.report { continuation.resume(with: $0) }
-        }
-        let metrics = await OperationsEndpoint(fronts: Array(fronts.values), services: services, drain: drain)
-            .allMetrics()
+        let report = try await collectors.report.next().get()
+        let metrics = await collectors.metrics.next()
         let trouble = await services.unreadiness()
         return .success { writer in
             writer.beginObject()
@@ -40,7 +37,7 @@ extension RESTEndpoint {
             writer.key("trouble")
             writer.string(trouble ?? "")
             writer.key("metrics")
-            writer.string(metrics.exposition)
+            writer.string(metrics)
             writer.endObject()
         }
     }

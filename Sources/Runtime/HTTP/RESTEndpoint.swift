@@ -18,6 +18,7 @@ struct RESTEndpoint: Sendable {
     let logins: LoginService
     let gate: FrontGate
     let drain: OperatorDrain
+    let collectors: StatusCollectors
     let rankings = RankingSlots()
 
     /// Adds the routes under `/api/v1`.
@@ -292,7 +293,7 @@ struct RESTEndpoint: Sendable {
     /// Returns the state of the cluster. Any authenticated user may read it.
     private func cluster(_ request: Request) async throws -> Response {
         _ = try principal(request).get()
-        let status = await services.clusterStatus()
+        let status = await collectors.cluster.next()
         var writer = JSONWriter(reservingCapacity: 4_096)
         writer.cluster(status)
         return .json(.ok, writer.bytes)

@@ -51,3 +51,29 @@ final class ConnectionPermit: Sendable {
         if let address { counter.leave(address) }
     }
 }
+
+/// Holds the permit of a closed connection until the work that the connection started has finished.
+final class PermitHolder: Sendable {
+    private struct State {
+        var permit: ConnectionPermit?
+        var isFinished = false
+    }
+
+    private let state = Mutex(State())
+
+    /// Takes over the permit. Ends it at once if the work has already finished.
+    func hold(_ permit: ConnectionPermit) {
+        state.withLock { state in
+            if state.isFinished { permit.end() } else { state.permit = permit }
+        }
+    }
+
+    /// Call this when the work has finished.
+    func finish() {
+        state.withLock { state in
+            state.isFinished = true
+            state.permit?.end()
+            state.permit = nil
+        }
+    }
+}

@@ -1,0 +1,68 @@
+import Broker
+import Model
+
+/// Collects the node's status for HTTP requests. Concurrent requests share the work, so a flood of requests does not
+/// flood the event loops and the control plane.
+struct StatusCollectors: Sendable {
+    /// The figures of the client event loops, summed. They are available only when every loop has answered.
+    let figures: SharedCollector<FrontFigures>
+    /// All metrics, in the text format of Prometheus.
+    let metrics: SharedCollector<String>
+    let report: SharedCollector<Result<StatusReport, Refusal>>
+    let cluster: SharedCollector<ClusterStatus>
+
+    init(fronts: [FrontPort], services: any NodeServices, drain: OperatorDrain) {
+        let figures = SharedCollector<FrontFigures> {
+            var sum = FrontFigures()
+            for front in fronts { sum.add(await front.figures()) }
+            return sum
+        }
+        self.figures = figures
+        metrics = SharedCollector<String> {
+            let sum = await figures.next()
+            let drained = Metric(
+                "roost_drained", .gauge, help: "1 while an operator has drained the node.", drain.isActive ? 1 : 0)
+            let others = await services.metrics()
+            let all: [Metric] = sum.metrics + [drained] + others
+            return all.exposition
+        }
+        report = SharedCollector<Result<StatusReport, Refusal>> {
+            await withCheckedContinuation { (continuation: CheckedContinuation<Result<StatusReport, Refusal>, Never>) in
+                services.report { continuation.resume(returning: $0) }
+            }
+        }
+        cluster = SharedCollector<ClusterStatus> { await services.clusterStatus() }
+    }
+}
+
+/// Collects a value for any number of callers, with only one collection in flight.
+///
+/// A caller that arrives meanwhile waits for the next collection. So no value is older than the call that returns it.
+actor SharedCollector<Value: Sendable> {
+    private let collect: @Sendable () async -> Value
+    /// At most one entry for each HTTP connection, so the connection limits also limit this list.
+    private var waiting: [CheckedContinuation<Value, Never>] = []
+    private var isCollecting = false
+
+    init(_ collect: @escaping @Sendable () async -> Value) { self.collect = collect }
+
+    /// Returns the result of the next collection that starts.
+    func next() async -> Value {
+        await withCheckedContinuation { (continuation: CheckedContinuation<Value, Never>) in
+            waiting.append(continuation)
+            guard !isCollecting else { return }
+            isCollecting = true
+            Task { await self.answerWaiting() }
+        }
+    }
+
+    private func answerWaiting() async {
+        while !waiting.isEmpty {
+            let callers = waiting
+            waiting = []
+            let value = await collect()
+            for caller in callers { caller.resume(returning: value) }
+        }
+        isCollecting = false
+    }
+}
