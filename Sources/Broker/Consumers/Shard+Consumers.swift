@@ -315,7 +315,7 @@ extension Shard {
             consumer.subscriptions.markStarted(subscription.id)
             runSteps(of: consumer, &turn)
         case .assigned(let id, let group, let assignment, let record, let isRedelivery):
-            accept(record, assignment, from: group, for: id, isRedelivery: isRedelivery, &turn)
+            deliverOrHold(.consumerGroup(id, group, assignment, record, isRedelivery: isRedelivery), &turn)
         case .returned(let assignment, let isCompleted): returned(assignment, isCompleted: isCompleted, &turn)
         }
     }

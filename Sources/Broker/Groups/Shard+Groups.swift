@@ -159,6 +159,9 @@ extension Shard {
         _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let participant = sessions[sessionIndex].participant
+        if memberships.group(of: participant.connection, in: name) != options.map({ GroupKey(name, $0) }) {
+            declineHeldDeliveries(to: participant.connection, in: name, &turn)
+        }
         guard let options else { return memberships.leave(name, participant, &turn) }
         memberships.join(GroupKey(name, options), ackTimeout: options.timeout, participant, &turn)
         memberships.activate(in: name, participant.connection, heads: topics[name]?.heads)

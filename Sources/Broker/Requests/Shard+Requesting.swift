@@ -83,7 +83,7 @@ extension Shard {
             requests.unanswered(id, reason, from: session, avoiding: peers, &sessions, &turn)
         case .withdrawn(let id, let connection, let session):
             requests.withdrawn(id, from: connection, session: session, sessions, &turn)
-        case .work(let work): deliverToMember(work, &turn)
+        case .work(let work): deliverOrHold(.queueGroup(work), &turn)
         case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &topics, &turn)
         case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &topics, &turn)
         case .ackTimedOut(let id, let connection, let session):

@@ -76,6 +76,7 @@ extension Shard {
         for id in session.tasks.values.joined().sorted() { subscriptions.cancelTask(id, &sessions, &turn) }
         topicWork.forget(connection)
         requests.closed(sessionIndex, &sessions, &turn)
+        declineHeldDeliveries(to: connection, in: nil, &turn)
         memberships.closed(session.participant, &turn)
         if let consumer = consumers[connection] { close(consumer, because: nil, &turn) }
         queries.closed(connection, &turn)

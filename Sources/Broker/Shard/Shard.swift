@@ -33,6 +33,7 @@ package final class Shard {
     var requests: RequestRouter
     var groups: QueueGroups
     var memberships: GroupMemberships
+    var heldDeliveries = HeldDeliveries()
     var consumers = Consumers()
     /// The node's consumer directory; nil except on the first event loop.
     var directory: ConsumerDirectory?
@@ -100,6 +101,8 @@ package final class Shard {
         /// A node has been unreachable for too long. The requests that were routed to it now fail.
         case cutOff(NodeID)
         case groups
+        /// It is time to check whether the ``HeldDeliveries`` can go to their members.
+        case heldDeliveries
         case consumer(ConsumerID, ConsumerDeadline)
         /// It is time to check whether a consumer group's dispatcher must be opened or closed.
         indirect case consumerGroup(ConsumerKey)
@@ -302,6 +305,7 @@ package final class Shard {
             case .topicWork: workOnTopics(&turn)
             case .topicConfirmations: confirmTopicWrites(&turn)
             case .groups: groupsAreDue(&turn)
+            case .heldDeliveries: heldDeliveriesAreDue(&turn)
             case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): placeDispatcher(of: key, &turn)
             case .directory(let deadline): directoryIsDue(deadline, &turn)

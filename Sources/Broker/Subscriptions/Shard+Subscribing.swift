@@ -128,7 +128,7 @@ extension Shard {
         presence.unsubscribed(filter, removed, participant, at: sessions[sessionIndex].address, &turn)
         dropUnusedGrant(for: filter, sessionIndex)
         if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
-        if removed.isMember, let name = filter.exact { memberships.leave(name, participant, &turn) }
+        if removed.isMember, let name = filter.exact { leaveGroup(in: name, participant, &turn) }
         if removed.holdsInterest { subscriptions.releaseInterest(in: filter, &turn) }
     }
 
@@ -143,7 +143,7 @@ extension Shard {
         if task.group != nil, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
             sessions[sessionIndex].subscriptions[task.filter]?.isMember != true
         {
-            memberships.leave(name, sessions[sessionIndex].participant, &turn)
+            leaveGroup(in: name, sessions[sessionIndex].participant, &turn)
         }
         sessions.completeDeferredReply(of: task.connection)
         if let sessionIndex = sessions.index(of: task.connection) {
@@ -291,7 +291,7 @@ extension Shard {
             if task.responds, !mayRespond(sessionIndex, in: name) {
                 requests.unregisterResponder(name, participant, &turn)
             }
-            if task.group != nil, !mayJoinGroup(sessionIndex, in: name) { memberships.leave(name, participant, &turn) }
+            if task.group != nil, !mayJoinGroup(sessionIndex, in: name) { leaveGroup(in: name, participant, &turn) }
         }
     }
 

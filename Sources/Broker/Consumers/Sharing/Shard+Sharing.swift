@@ -82,6 +82,8 @@ extension Shard {
         guard let message = record.message, let topic = find(message.topic, &turn), let consumer = consumers[id],
             let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
             consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
+            // The permissions of a deleted topic say nothing about a newer topic with the same name.
+            topics[topic].definition.generation >= message.generation,
             // After each timeout, the group assigns an unacknowledged message again. Without this limit, the copies
             // would pile up in a member that has stopped acknowledging.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count

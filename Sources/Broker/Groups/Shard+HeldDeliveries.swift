@@ -1,0 +1,69 @@
+import Model
+
+extension Shard {
+    /// Passes a delivery to its group member, once this loop has applied the registry records that precede the message.
+    func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        let record = delivery.record
+        if record.origin == location.origin { return deliverNow(delivery, &turn) }
+        // Do not overtake a waiting message of the same origin.
+        if !heldDeliveries.origins.contains(record.origin), record.seen <= ledger.registryPosition(of: record.origin) {
+            // Apply the changes after reading the position, because one of them may have arrived just now.
+            applyTopicChanges(&turn)
+            return deliverNow(delivery, &turn)
+        }
+        guard !heldDeliveries.isFull else { return decline(delivery, &turn) }
+        let now = turn.now.monotonic
+        if heldDeliveries.isEmpty { turn.schedule(.heldDeliveries, at: now + HeldDeliveries.checkInterval) }
+        heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
+    }
+
+    /// Passes on the deliveries whose registry records have arrived, and declines those that have waited too long.
+    func heldDeliveriesAreDue(_ turn: inout Turn) {
+        var positions: [Origin: UInt64] = [:]
+        for origin in heldDeliveries.origins { positions[origin] = ledger.registryPosition(of: origin) }
+        applyTopicChanges(&turn)
+        let now = turn.now.monotonic
+        let ready = heldDeliveries.remove(where: { $0.delivery.record.seen <= positions[$0.delivery.record.origin]! })
+        let expired = heldDeliveries.remove(where: { $0.deadline <= now })
+        for delivery in ready { deliverNow(delivery, &turn) }
+        for delivery in expired { decline(delivery, &turn) }
+        if !heldDeliveries.isEmpty { turn.schedule(.heldDeliveries, at: now + HeldDeliveries.checkInterval) }
+    }
+
+    /// Removes a member from its queue group in a topic, and returns its waiting deliveries to the group.
+    func leaveGroup(in name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+        declineHeldDeliveries(to: participant.connection, in: name, &turn)
+        memberships.leave(name, participant, &turn)
+    }
+
+    /// Declines the deliveries that wait for a queue group member: those of one topic, or all if `name` is nil.
+    ///
+    /// Call this before the member leaves. A group treats the messages of a member that has left as delivered.
+    func declineHeldDeliveries(to connection: ConnectionID, in name: TopicName?, _ turn: inout Turn) {
+        let removed = heldDeliveries.remove(where: { entry in
+            guard case .queueGroup(let work) = entry.delivery else { return false }
+            return work.connection == connection && (name == nil || work.key.topic == name)
+        })
+        for delivery in removed { decline(delivery, &turn) }
+    }
+
+    private func deliverNow(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        switch delivery {
+        case .queueGroup(let work): deliverToMember(work, &turn)
+        case .consumerGroup(let id, let group, let assignment, let record, let isRedelivery):
+            accept(record, assignment, from: group, for: id, isRedelivery: isRedelivery, &turn)
+        }
+    }
+
+    /// Returns a delivery to its group. The group counts no attempt, and pauses the member for
+    /// ``ShardSettings/groupPause``.
+    private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        switch delivery {
+        case .queueGroup(let work):
+            let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
+            turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
+        case .consumerGroup(_, _, let assignment, _, _):
+            turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher)
+        }
+    }
+}
