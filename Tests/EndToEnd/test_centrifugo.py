@@ -333,6 +333,13 @@ def test_an_older_version_is_not_published(nodes, name):
     assert [publish(nodes[0], name, 0, version=each).offset for each in (5, 4, 5, 6)] == [1, 1, 1, 2]
 
 
+def test_an_older_version_is_not_broadcast_to_channels_with_large_messages(nodes, name):
+    channels, server = [f"{name}-{number}" for number in range(20)], api(nodes[0])
+    server.broadcast(cent.BroadcastRequest(channels=channels, data="x" * 1_000_000, version=5))
+    result = server.broadcast(cent.BroadcastRequest(channels=channels, data=1, version=4))
+    assert [response.result.offset for response in result.responses] == [1] * 20
+
+
 def test_removing_history_makes_subscribers_start_again(nodes, raw, name):
     publish(nodes[0], name, 1)
     ann = raw(nodes[0], "ann")

@@ -98,9 +98,13 @@ extension FrontLoop {
             client.reply(reply, to: reference)
         case .branch(let client, _): client.reply(reply, to: reference)
         case .httpCall(let call):
-            guard call.record(reply, to: reference) else { return }
-            call.sendReplies()
-            closeLater(connection)
+            if call.record(reply, to: reference) {
+                call.sendReplies()
+                closeLater(connection)
+            } else if call.isAbandoned {
+                call.abort(because: HTTPCall.clientIsGone, at: settings.clock().wall)
+                closeLater(connection)
+            }
         case nil: break
         }
     }

@@ -525,6 +525,16 @@ package final class FrontLoop {
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
     }
 
+    /// The HTTP calls that are in progress, each with its session.
+    var httpCalls: [(connection: ConnectionID, call: HTTPCall)] {
+        var calls: [(connection: ConnectionID, call: HTTPCall)] = []
+        for index in owners.indices {
+            guard case .httpCall(let call)? = owners[index] else { continue }
+            calls.append((ConnectionID(index: UInt32(index), generation: generations[index]), call))
+        }
+        return calls
+    }
+
     func owner(_ connection: ConnectionID) -> SessionOwner? {
         let index = Int(connection.index)
         guard index < owners.count, generations[index] == connection.generation else { return nil }

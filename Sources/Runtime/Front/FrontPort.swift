@@ -84,16 +84,22 @@ package struct FrontPort: Sendable {
 
     /// Runs commands in order on behalf of one principal, as if a client had sent them. Returns one reply for each.
     ///
-    /// - Parameter address: the client's address; nil for internal commands.
+    /// - Parameters:
+    ///   - address: the client's address; nil for internal commands.
+    ///   - earlierBytes: the size of the replies that the HTTP request still holds from earlier calls.
+    ///   - isClientGone: when it returns true, and only reads remain, they are refused.
     package func perform(
-        _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil
+        _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
+        holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
     ) async -> [Reply] {
         await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in
                 guard let loop = loop.value else {
                     return continuation.resume(returning: commands.map { _ in .refused(.draining) })
                 }
-                loop.perform(commands, as: principal, from: address) { continuation.resume(returning: $0) }
+                loop.perform(
+                    commands, as: principal, from: address, holding: earlierBytes, isClientGone: isClientGone,
+                    answer: { continuation.resume(returning: $0) })
             }
         }
     }
@@ -139,12 +145,12 @@ package struct FrontPort: Sendable {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }
 
-    /// The loop's connections, each with its estimated memory.
+    /// The loop's connections and HTTP calls, each with its estimated memory.
     func evictionCandidates() async -> [EvictionCandidate] { await ask { $0.evictionCandidates() } ?? [] }
 
-    /// Closes connections of this loop to free memory. The loop serves its other clients in between.
-    func evict(_ channels: [any Channel]) async {
-        var rest = channels[...]
+    /// Ends connections and HTTP calls of this loop to free memory. The loop serves its other clients in between.
+    func evict(_ targets: [EvictionTarget]) async {
+        var rest = targets[...]
         while !rest.isEmpty { rest = await ask { [rest] loop in loop.evict(rest) } ?? [] }
     }
 

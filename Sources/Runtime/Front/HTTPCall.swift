@@ -6,6 +6,15 @@ import Model
 ///
 /// Confined to its loop.
 final class HTTPCall {
+    /// The maximum total size of the replies that one HTTP request holds. A single reply may be larger.
+    private static let byteLimit = 16 << 20
+    private static let tooLarge = Refusal.internal(
+        "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
+    /// The assumed size of messages that are still being read from the log.
+    private static let pendingPageBytes = 64 << 10
+    /// Why an abandoned call ends.
+    static let clientIsGone = "the client has disconnected"
+
     private let commands: [Command]
     /// The client's address; nil for internal calls.
     let address: NetworkAddress?
@@ -14,15 +23,23 @@ final class HTTPCall {
     /// The last reply to each command; nil until it arrives.
     private var replies: [Reply?]
     private var missing: Int
+    /// The size of the stored replies, including those of earlier calls for the same HTTP request.
+    private var replyBytes: Int
+    /// The number of unanswered commands that may change something.
+    private var pendingWrites: Int
+    private let isClientGone: (@Sendable () -> Bool)?
     private let each: (@Sendable (Reply) -> Void)?
     private var answer: (@Sendable ([Reply]) -> Void)?
 
     /// - Parameters:
     ///   - address: the client's address; nil for internal calls.
+    ///   - earlierBytes: the size of the replies that the HTTP request still holds from earlier calls.
+    ///   - isClientGone: returns true after the client has disconnected; nil if the call must finish even then.
     ///   - each: called with every reply as it arrives; nil if only the last reply to each command matters.
     ///   - answer: called once at the end, with one reply for each command, in order.
     init(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
+        holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil,
         each: (@Sendable (Reply) -> Void)? = nil, answer: @escaping @Sendable ([Reply]) -> Void
     ) {
         self.commands = commands
@@ -30,6 +47,9 @@ final class HTTPCall {
         expiry = principal.expiry
         replies = Array(repeating: nil, count: commands.count)
         missing = commands.count
+        replyBytes = earlierBytes
+        pendingWrites = commands.filter { !$0.isLookup }.count
+        self.isClientGone = isClientGone
         self.each = each
         self.answer = answer
     }
@@ -40,6 +60,22 @@ final class HTTPCall {
             Request(reference: RequestReference(id: nil, method: "call", batch: UInt32(index)), command: command)
         }
     }
+
+    /// The approximate memory of the call's messages and replies, in bytes.
+    var heldBytes: Int {
+        var bytes = replyBytes
+        for (command, reply) in zip(commands, replies) {
+            switch command {
+            case .publish(let publish): bytes += publish.payload.count
+            case .history, .numberedHistory, .row: if reply == nil { bytes += Self.pendingPageBytes }
+            default: break
+            }
+        }
+        return bytes
+    }
+
+    /// Whether the client has disconnected, and the remaining commands only read.
+    var isAbandoned: Bool { pendingWrites == 0 && isClientGone?() == true }
 
     /// Stores a reply. Returns whether all commands have been answered.
     ///
@@ -53,9 +89,24 @@ final class HTTPCall {
             ? reply : .refused(.internal("the broker returned an unexpected reply"))
         each?(reply)
         guard reply.isLast else { return false }
-        replies[index] = reply
+        let bytes = reply.resultBytes
+        if bytes > 0, replyBytes > 0, replyBytes + bytes > Self.byteLimit {
+            replies[index] = .refused(Self.tooLarge)
+        } else {
+            replies[index] = reply
+            replyBytes += bytes
+        }
+        if !commands[index].isLookup { pendingWrites -= 1 }
         missing -= 1
         return missing == 0
+    }
+
+    /// Like ``end(because:at:)``, but also replaces the results of reads with refusals, which frees their memory.
+    func abort(because reason: String, at now: WallTime) {
+        guard answer != nil else { return }
+        for index in replies.indices where (replies[index]?.resultBytes ?? 0) > 0 { replies[index] = nil }
+        replyBytes = 0
+        end(because: reason, at: now)
     }
 
     /// Ends the call early. Each command that has not been answered yet gets a refusal as its reply.
@@ -77,14 +128,52 @@ final class HTTPCall {
     }
 }
 
+extension Command {
+    /// Whether the command only looks up messages, topics or presence, so that it can be dropped without harm.
+    fileprivate var isLookup: Bool {
+        switch self {
+        case .history, .numberedHistory, .row, .presence, .listTopics, .describeTopic, .topicPermission: true
+        default: false
+        }
+    }
+}
+
+extension Reply {
+    /// The approximate memory of one message, topic or member in a reply, without its payload or state.
+    private static let itemBytes = 256
+
+    /// The approximate memory of the messages, topics or members in this reply. It is zero for every reply to a write.
+    var resultBytes: Int {
+        switch self {
+        case .history(_, let page): Self.byteCount(of: page.messages)
+        case .numbered(let numbered): Self.byteCount(of: numbered.page.messages)
+        case .row(_, let row): Self.byteCount(of: [row])
+        case .topics(let topics, _): topics.count * Self.itemBytes
+        case .presence(_, let list):
+            list.members.reduce(list.members.count * Self.itemBytes) { $0 + $1.entry.state.count }
+        default: 0
+        }
+    }
+
+    private static func byteCount(of messages: [Sequenced]) -> Int {
+        var bytes = messages.count * itemBytes
+        for message in messages { bytes += message.record.payloadCount }
+        return bytes
+    }
+}
+
 extension FrontLoop {
     /// Runs commands in order on behalf of one principal. `answer` receives one reply for each.
     func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress?,
+        holding earlierBytes: Int, isClientGone: (@Sendable () -> Bool)?,
         answer: @escaping @Sendable ([Reply]) -> Void
     ) {
-        let call = HTTPCall(commands, as: principal, from: address, answer: answer)
+        let call = HTTPCall(
+            commands, as: principal, from: address, holding: earlierBytes, isClientGone: isClientGone, each: nil,
+            answer: answer)
         guard !commands.isEmpty else { return call.sendReplies() }
+        guard !call.isAbandoned else { return call.end(because: HTTPCall.clientIsGone, at: settings.clock().wall) }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
         submit(call.requests.map { (connection, $0) })
     }

@@ -34,13 +34,21 @@ struct CentrifugoEndpoint: Sendable {
             case .done(let response): return .json(HTTPResponse.Status(code: response.status), response.body)
             case .needs(let commands, let next):
                 var replies: [Reply] = []
-                for first in stride(from: 0, to: commands.count, by: Self.commandsPerTurn) {
-                    let part = Array(commands[first...].prefix(Self.commandsPerTurn))
+                let count = commands.contains(where: Self.readsMessages) ? Self.readsPerTurn : Self.commandsPerTurn
+                for first in stride(from: 0, to: commands.count, by: count) {
+                    let part = Array(commands[first...].prefix(count))
                     replies += await rest.front(of: context).perform(part, as: principal, from: context.address)
                 }
                 progress = next(replies)
             }
         }
+    }
+
+    /// How many commands run together if they read messages. Their results must fit into one ``HTTPCall``.
+    private static let readsPerTurn = 8
+
+    private static func readsMessages(_ command: Command) -> Bool {
+        if case .numberedHistory(let history) = command { history.limit != 0 } else { false }
     }
 
     /// Checks the request's API key. If the node has no API key configured, the request must send an admin's token

@@ -5,6 +5,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 import Model
+import NIOCore
 
 /// GraphQL over HTTP: `POST /graphql` accepts queries and mutations, `GET /graphql?query=…` only queries. Subscriptions
 /// use the WebSocket at `/graphql/ws`.
@@ -31,12 +32,17 @@ struct GraphQLEndpoint: Sendable {
             let principal = try rest.principal(request).get()
             let body = isPost ? try await rest.read(request, of: principal) : try Self.body(of: request)
             var call = try GraphQLCall(body: body, isReadOnly: !isPost, limits: rest.settings.graphQL)
+            let channel = context.channel
+            var heldBytes = 0
             while true {
                 switch call.advance() {
                 case .done(let response): return .content(.ok, response, type: type)
                 case .needs(let commands):
-                    call.addReplies(
-                        await rest.front(of: context).perform(commands, as: principal, from: context.address))
+                    let replies = await rest.front(of: context).perform(
+                        commands, as: principal, from: context.address, holding: heldBytes,
+                        isClientGone: { !channel.isActive })
+                    for reply in replies { heldBytes += reply.resultBytes }
+                    call.addReplies(replies)
                 }
             }
         } catch let rejected as GraphQLCall.Rejected {

@@ -56,11 +56,11 @@ struct MemoryGuard: Sendable {
     /// Closes the connections that use the most memory. Returns false if it has closed none.
     private func evict(used: Int) async -> Bool {
         var memory: [ConnectionMemory] = []
-        var places: [(loop: Int, channel: any Channel)] = []
+        var places: [(loop: Int, target: EvictionTarget)] = []
         for (loop, port) in ports.enumerated() {
             for candidate in await port.evictionCandidates() {
                 memory.append(candidate.memory)
-                places.append((loop, candidate.channel))
+                places.append((loop, candidate.target))
             }
         }
         let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit)
@@ -73,8 +73,8 @@ struct MemoryGuard: Sendable {
             metadata: metadata)
         await withDiscardingTaskGroup { group in
             for (loop, port) in ports.enumerated() {
-                let channels = chosen.filter { places[$0].loop == loop }.map { places[$0].channel }
-                group.addTask { await port.evict(channels) }
+                let targets = chosen.filter { places[$0].loop == loop }.map { places[$0].target }
+                group.addTask { await port.evict(targets) }
             }
         }
         return true

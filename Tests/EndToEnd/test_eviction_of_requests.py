@@ -1,0 +1,67 @@
+"""HTTP requests collect replies from the broker. These replies are limited, and count towards their user's memory."""
+
+import contextlib
+import http.client
+import json
+import socket
+import struct
+
+import pytest
+
+from bystanders import MEBIBYTE
+from cluster import LIMIT, Cluster
+from live import Live
+from tokens import auth_flags, token
+
+EVE, ROOT = token("eve", ["admin"]), token("root", ["admin"])
+CONFIGURATION = f"limits: {{memory-bytes: {256 * MEBIBYTE}}}\n"
+TOPICS = 400
+# Each field reads a message of 1 MB, but adds only a cursor to the response.
+QUERY = "{" + " ".join(f'h{number}: history(topic: "big", last: 1) {{ cursor }}' for number in range(39)) + "}"
+
+
+@contextlib.contextmanager
+def node_with_large_message(folder):
+    """Later messages push the large one out of the caches, so that each read makes a copy."""
+    with Cluster(1, *auth_flags(folder, CONFIGURATION), token=ROOT) as cluster:
+        with contextlib.closing(Live(cluster[0], ROOT, compression=None)) as publisher:
+            for topic, count in (("big", 1), ("other", 40)):
+                publisher.create(topic)
+                for _ in range(count):
+                    publisher.publish(topic, "x" * 1_000_000, ack="stored")
+        yield cluster[0]
+
+
+def send_query(node):
+    connection = http.client.HTTPConnection(node.front, timeout=LIMIT)
+    headers = {"Authorization": f"Bearer {EVE}", "Content-Type": "application/json"}
+    connection.request("POST", "/graphql", json.dumps({"query": QUERY}), headers)
+    return connection
+
+
+def response_on(connection):
+    with contextlib.closing(connection):
+        return connection.getresponse().read().decode()
+
+
+def test_one_request_holds_at_most_16_mebibytes(tmp_path):
+    with node_with_large_message(tmp_path) as node:
+        assert "exceed 16 MiB" in response_on(send_query(node))
+
+
+@pytest.mark.parametrize("disconnects", [False, True])
+def test_a_subscriber_survives_requests_that_fill_the_memory(tmp_path, disconnects):
+    with node_with_large_message(tmp_path) as node, contextlib.closing(Live(node, ROOT)) as subscriber:
+        for number in range(TOPICS):
+            subscriber.create(f"news/{number}")
+        subscriber.subscribe("news/#")
+        connections = [send_query(node) for _ in range(40)]
+        if disconnects:
+            for connection in connections:
+                connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                connection.close()
+            connections = [send_query(node)]  # waits behind the reads of the others
+        for connection in connections:
+            assert "errors" in response_on(connection)
+        subscriber.publish("news/0", "still here")
+        assert subscriber.event()["data"] == "still here"
