@@ -39,9 +39,16 @@ struct EvictionOrderTests {
     func lastResort() {
         let all = [connection("ann", from: 1, 5_000), connection("eve", from: 2, 1 << 20)]
         let limit = 8 << 30
-        #expect(EvictionOrder.choose(among: all, used: limit + 1_000, limit: limit).isEmpty)
-        #expect(EvictionOrder.choose(among: all, used: 10 << 30, limit: limit) == [1])
-        #expect(EvictionOrder.choose(among: [all[0]], used: 10 << 30, limit: limit).isEmpty)
+        #expect(EvictionOrder.choose(among: all, used: 10 << 30, limit: limit, isEmergency: false).isEmpty)
+        #expect(EvictionOrder.choose(among: all, used: 10 << 30, limit: limit, isEmergency: true) == [1])
+        #expect(EvictionOrder.choose(among: [all[0]], used: 10 << 30, limit: limit, isEmergency: true).isEmpty)
+    }
+
+    @Test("has another emergency only if its memory has grown since the last one")
+    func emergencies() {
+        var emergency = MemoryEmergency(limit: 3_200)
+        let reached = [3_500, 3_700, 3_700, 3_750, 3_850, 3_300, 3_650].map { emergency.isReached(at: $0) }
+        #expect(reached == [false, true, false, false, true, false, true])
     }
 
     @Test("closes nothing if its connections are not the cause")

@@ -22,10 +22,14 @@ package enum EvictionOrder {
 
     /// Returns the indexes of the connections to close if the node uses `used` bytes, which is more than `limit`. The
     /// aim is to get a tenth below the limit.
-    package static func choose(among connections: [ConnectionMemory], used: Int, limit: Int) -> [Int] {
+    ///
+    /// - Parameter isEmergency: see ``MemoryEmergency``.
+    package static func choose(
+        among connections: [ConnectionMemory], used: Int, limit: Int, isEmergency: Bool
+    ) -> [Int] {
         let excess = used - limit + limit / 10
         let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
-        guard chosen.isEmpty, used > limit + limit / 8 else { return chosen }
+        guard chosen.isEmpty, isEmergency else { return chosen }
         // The connections seem to be innocent, but the node is about to run out of memory. An estimate may be far too
         // low, so close large connections anyway.
         let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
@@ -63,5 +67,25 @@ package enum EvictionOrder {
             left -= connections[index].bytes
         }
         return chosen
+    }
+}
+
+/// Decides when a node is so short of memory that it closes connections which seem to be innocent.
+///
+/// The first emergency is an eighth above the limit. Each further one needs new growth. Otherwise, a node whose memory
+/// is full of topics would keep closing its clients, although that frees nothing.
+package struct MemoryEmergency {
+    private let limit: Int
+    /// The lowest use of memory since the last emergency; 0 before the first.
+    private var lowest = 0
+
+    package init(limit: Int) { self.limit = limit }
+
+    /// Takes a measurement in bytes, and returns whether it is a new emergency.
+    package mutating func isReached(at used: Int) -> Bool {
+        lowest = min(lowest, used)
+        guard used > limit + limit / 8, used > lowest + limit / 32 else { return false }
+        lowest = used
+        return true
     }
 }

@@ -24,14 +24,18 @@ struct MemoryGuard: Sendable {
     /// Watches the memory until the task is cancelled.
     func run() async {
         var nextWarning = ContinuousClock.now
+        var emergency = MemoryEmergency(limit: limit)
         while !Task.isCancelled {
             let resident = Int(clamping: ProcessUsage.memory)
             let interval = (limit - resident) / Self.growthRate
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
-            if resident > limit {
+            if resident <= limit {
+                emergency = MemoryEmergency(limit: limit)
+            } else {
                 let start = ContinuousClock.now
                 let used = Self.trimHeap()
-                let hasEvicted = used > limit ? await evict(used: used) : false
+                let isEmergency = emergency.isReached(at: used)
+                let hasEvicted = used > limit ? await evict(used: used, isEmergency: isEmergency) : false
                 // A check that finds nothing to close would be repeated for ever. Let it use a tenth of the time.
                 if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
                 if used > limit, !hasEvicted, start >= nextWarning {
@@ -54,7 +58,7 @@ struct MemoryGuard: Sendable {
     }
 
     /// Closes the connections that use the most memory. Returns false if it has closed none.
-    private func evict(used: Int) async -> Bool {
+    private func evict(used: Int, isEmergency: Bool) async -> Bool {
         var memory: [ConnectionMemory] = []
         var places: [(loop: Int, target: EvictionTarget)] = []
         for (loop, port) in ports.enumerated() {
@@ -63,7 +67,7 @@ struct MemoryGuard: Sendable {
                 places.append((loop, candidate.target))
             }
         }
-        let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit)
+        let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit, isEmergency: isEmergency)
         guard let first = chosen.first.map({ memory[$0] }) else { return false }
         var metadata: Logger.Metadata = ["connections": "\(chosen.count)", "limit": "\(limit)"]
         if case .user(let user) = first.owner { metadata["user"] = "\(user)" }
