@@ -188,6 +188,22 @@ struct ManyTopicsTests {
         #expect(events() == ["event a/07 A:2 1"])
     }
 
+    @Test("does not let a queued unsubscribe cancel a later subscribe")
+    func subscribeAfterQueuedUnsubscribe() {
+        bench.send(.follow("a/#"), from: client)
+        bench.settle()
+        _ = bench.lines(client)
+        bench.send(.unsubscribe([filter("a/#")]), from: client)
+        bench.send(.unsubscribe([filter("a/07")]), from: client)
+        bench.send(.follow("a/07"), from: client)
+        bench.settle()
+        let lines = bench.lines(client)
+        #expect(lines.map { $0.prefix(14) } == ["unsubscribed a", "unsubscribed a", "subscribed a/0"])
+        bench.publish(Self.name(7), "1")
+        bench.deliver()
+        #expect(events() == ["event a/07 A:2 1"])
+    }
+
     @Test("begins where the client was in every topic")
     func resumes() {
         let seen = Cursor([Partition(origin: bench.ledger.home, generation: 1): 1])

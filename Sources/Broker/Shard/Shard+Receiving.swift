@@ -48,7 +48,8 @@ extension Shard {
         case .unsubscribe(let filters):
             sessions[sessionIndex].deferReply()
             sessions[sessionIndex].hold(bytes: filters.pendingBytes + reference.pendingBytes)
-            runOrEnqueue(.unsubscribe(filters, reference), sessionIndex, &turn)
+            let number = turn.nextNumber()
+            runOrEnqueue(.unsubscribe(filters, reference, number: number), sessionIndex, &turn)
         case .createTopic(let create):
             createTopic(create, reference, sessionIndex, &turn)
         case .destroyTopic(let name):

@@ -95,10 +95,14 @@ extension Shard {
     /// Ends subscriptions. For a subscription to one topic, delivery is updated immediately. For wildcard
     /// subscriptions, the returned job updates the delivery of each matching topic.
     func unsubscribe(
-        _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        _ filters: [TopicFilter], number: UInt64, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
+                // Keep a subscription that was requested after the unsubscribe. Responders and group members are the
+                // exception: they may have been announced already, and the unsubscribe can withdraw that announcement.
+                if id > number, let task = subscriptions[task: id], !task.responds, task.group == nil { continue }
                 abandon(id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
             if let old = sessions[sessionIndex].subscriptions[filter] {

@@ -47,7 +47,7 @@ extension Shard {
     private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
         switch job {
         case .start(let id, _), .activate(let id): subscriptions[task: id]?.filter.exact != nil
-        case .unsubscribe(let filters, _): filters.allSatisfy { $0.exact != nil }
+        case .unsubscribe(let filters, _, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
         case .startPostponed, .continueActivation, .checkAccess: false
         }
@@ -116,8 +116,8 @@ extension Shard {
             activate(id, &turn)
             return nil
         case .continueActivation: return continueActivation(sessionIndex, &turn)
-        case .unsubscribe(let filters, let reference):
-            return .leave(unsubscribe(filters, reference, sessionIndex, &turn))
+        case .unsubscribe(let filters, let reference, let number):
+            return .leave(unsubscribe(filters, number: number, reference, sessionIndex, &turn))
         case .leave(let leaving): return leave(leaving, sessionIndex, &turn)
         case .checkAccess(let check): return checkAccess(check, sessionIndex, &turn)
         }

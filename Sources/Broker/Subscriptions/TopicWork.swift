@@ -23,7 +23,8 @@ struct TopicWork {
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
-        case unsubscribe([TopicFilter], RequestReference)
+        /// Ends subscriptions. Subscribe requests that arrived earlier have task ids below `number`.
+        case unsubscribe([TopicFilter], RequestReference, number: UInt64)
         case leave(Leaving)
         case checkAccess(AccessCheck)
     }
