@@ -52,7 +52,8 @@ def test_up_runs_an_installed_program_only_if_it_has_the_same_version(checkout):
     output_of(up(checkout, "stop"))
     version = checkout / "Sources/Model/Version.swift"
     version.write_text(version.read_text().replace('"0.', '"100.'))
-    assert "There is no Swift compiler here" in up(checkout, "--nodes", "1", "--detach").stderr
+    result = up(checkout, "--nodes", "1", "--port", str(free_port(1000, 2000)), "--detach")
+    assert "There is no Swift compiler here" in result.stderr
 
 
 def test_up_refuses_a_file_that_is_not_a_roost_program(checkout):
