@@ -43,7 +43,7 @@ class Bystanders:
         self.publisher.create(self.topic)
         self.subscriber.subscribe(self.topic)
         self.count, self.failure, self.over = 0, None, threading.Event()
-        self.slowest, self.slowest_at = 0.0, None
+        self.slowest, self.slowest_at, self.turn = 0.0, None, threading.Lock()
         self.thread = threading.Thread(target=self._publish, daemon=True)
         self.exchange(1)
         self.before = memory(self.node)
@@ -52,9 +52,11 @@ class Bystanders:
 
     def exchange(self, count):
         for _ in range(count):
-            self.count += 1
-            start = time.monotonic()
-            self._say(self.count)
+            # Tests call this while the background thread publishes too.
+            with self.turn:
+                self.count += 1
+                start = time.monotonic()
+                self._say(self.count)
             if time.monotonic() - start > self.slowest:
                 self.slowest, self.slowest_at = time.monotonic() - start, time.time()
 
@@ -84,7 +86,8 @@ class Bystanders:
                 assert self.failure is None, f"the publisher failed: {self.failure}"
                 self.exchange(3)
                 received = [event["data"] for event in self.subscriber.take(self.count)]
-                assert received == list(range(1, self.count + 1))
+                wrong = [(number, data) for number, data in enumerate(received, 1) if data != number]
+                assert len(received) == self.count and not wrong, f"expected and received: {wrong[:10]}"
                 assert self.node.process.poll() is None, self.node.tail()
                 grown = memory(self.node) - self.before
                 assert grown < self.growth, f"the node grew by {grown / MEBIBYTE:.0f} MiB"
