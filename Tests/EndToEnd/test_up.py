@@ -1,6 +1,7 @@
 """Tests `Tools/up` with an existing program. A build takes many minutes, so a script stands in for the compiler."""
 
 import os
+import re
 import shutil
 import subprocess
 
@@ -118,6 +119,21 @@ def test_up_stops_the_background_build_and_resumes_it_at_the_next_start(checkout
     eventually("the compiler has ended", lambda: not os.path.exists(f"/proc/{pid}/exe"))
     start(checkout)
     compiler.await_builds("quick", "optimized", "optimized")
+
+
+def test_up_builds_on_request_although_it_has_a_quick_build(checkout):
+    compiler = Compiler(checkout)
+    start(checkout)
+    compiler.await_builds("quick", "optimized")
+    output_of(up(checkout, "stop"))
+    compiler.finish()
+    assert "Building with optimization" in start(checkout, "--build")[0]
+
+
+def test_the_tools_recognize_an_unoptimized_program_by_a_warning_that_only_it_contains():
+    (warning,) = re.findall(r"is_unoptimized\(\) { grep -qF '(.*?)'", (ROOT / "Tools/lib/build.sh").read_text())
+    assert warning in (ROOT / "Sources/Runtime/Node/Node.swift").read_text()
+    assert warning.encode() not in BINARY.read_bytes()
 
 
 def test_up_can_wait_for_the_optimized_program(checkout):

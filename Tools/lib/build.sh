@@ -82,6 +82,7 @@ share_done() {
     -v tests="$([[ " $* " == *" --build-tests "* ]] && echo 1 || echo 0)" \
     -v scale="$(is_quick "$@" && echo "$quick_share" || echo 1)" '
     BEGIN {
+      # The two figures for a quick build are fitted to the log of one such build.
       c_file = scale == 1 ? 0.45 : 0.7
       if (scale != 1) total *= 0.78
       count = split(costs, words, /[ \n]+/)

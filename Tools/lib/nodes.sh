@@ -90,11 +90,12 @@ await_ready() {
 # Waits until all members are alive and have the same data. Exits with an error if this takes too long. Argument: first
 # port.
 await_same() {
-  local token=${ROOST_TOKEN:-}
-  # The command succeeds only if roost.yaml configures a secret. The nodes then need the token.
-  [ -n "$token" ] || token=$("$program" token --sub up --role admin 2>/dev/null) || true
-  env ${token:+ROOST_TOKEN="$token"} "$program" cluster await --within 120 --url "http://127.0.0.1:$1" \
-    >/dev/null || fail \
+  local token
+  # If roost.yaml configures a secret, the nodes require a token. Without a secret, `roost token` fails.
+  if [ -z "${ROOST_TOKEN:-}" ] && token=$("$program" token --sub up --role admin 2>/dev/null); then
+    local -x ROOST_TOKEN=$token
+  fi
+  "$program" cluster await --within 120 --url "http://127.0.0.1:$1" >/dev/null || fail \
     "The nodes do not have the same data, so no node was restarted." "See:  $program cluster --url http://127.0.0.1:$1"
 }
 
