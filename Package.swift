@@ -78,8 +78,8 @@ let package = Package(
         .target(
             name: "Runtime",
             dependencies: nio + [
-                "Assets", "Broker", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "CZlib",
-                "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
+                "Assets", "Broker", "CEpoll", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSQLite", "CUring",
+                "CZlib", "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "Hummingbird", package: "hummingbird"),
