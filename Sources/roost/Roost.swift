@@ -1,5 +1,6 @@
 import ArgumentParser
 import Model
+import Runtime
 
 /// The `roost` command.
 @main
@@ -22,6 +23,7 @@ struct Roost: AsyncParsableCommand {
         ])
 
     static func main() async {
+        if CommandLine.arguments.dropFirst() == [QueryWorker.argument] { QueryWorker.main() }
         ignoreBrokenPipes()
         do {
             var command = try parseAsRoot()

@@ -11,8 +11,6 @@ import Model
 package struct Query: Sendable {
     /// One `SELECT` in SQLite's dialect, as the client wrote it. It may end with a `;`.
     package var sql: String
-    /// The file to create if the query crashes the process. Only schedules set it.
-    package var crashMarkerPath: String?
     /// The values for `?`, `?NNN`, `:name`, `@name` and `$name`.
     package var parameters: QueryParameters
     /// The client's own limits. The node's limits apply too, and the lower value wins.

@@ -72,7 +72,7 @@ package final class Engine: Sendable {
         queries = QueryService(
             settings: settings.queries,
             source: QuerySource(log: log, storage: storage) { [ledger] in ledger.read { $0.sequence } },
-            timers: group.next())
+            timers: group.next(), logger: logger)
         var replication = ReplicationSettings()
         replication.replicas = settings.replicas
         replication.minimumMembers = settings.join.isEmpty ? 1 : 2

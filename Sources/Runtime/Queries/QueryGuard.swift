@@ -10,30 +10,27 @@ enum QueryStop: Error, Sendable {
     case refusal(Refusal)
 }
 
-/// Enforces the limits of a running query and counts what the query reads. Any thread may request a stop. Everything
-/// else must be called on the thread that runs the query.
+/// Enforces a query's limits on time and rows, in the node. Any thread may request a stop. Everything else must be
+/// called on the thread that runs the query.
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
-    /// The node's limits for one pass, that is, one execution of the statement. Only a live query has several passes:
-    /// it runs again when new messages arrive.
-    private let (passRowLimit, passByteLimit): (Int, Int)
+    /// The node's row limit for one pass, that is, one execution of the statement. Only a live query has several
+    /// passes: it runs again when new messages arrive.
+    private let passRowLimit: Int
     private let isCancelled = Atomic(false)
     /// 0 until the query exceeds a time limit; then that limit, in milliseconds.
     private let exceededTime = Atomic<Int64>(0)
     /// Used only by the thread that runs the query.
     var figures = QueryFigures()
     private var passRows = 0
-    private var passBytes = 0
     private var uncheckedWork = 0
-    /// Why the query must stop. Set by callbacks from SQLite, which cannot throw.
-    var stop: QueryStop?
     /// Lets waiting queries run if this query's time slice is over. ``step(_:)`` calls it.
     var yieldTurn: () -> Void = {}
 
     init(limits: QueryLimits, settings: QuerySettings) {
         self.limits = limits
-        (passRowLimit, passByteLimit) = (settings.rows, settings.bytes)
+        passRowLimit = settings.rows
     }
 
     func cancel() { isCancelled.store(true, ordering: .relaxed) }
@@ -50,10 +47,10 @@ final class QueryGuard: @unchecked Sendable {
     }
 
     /// Counts processed bytes. After each MiB, lets other queries run and checks whether the query must stop. Call it
-    /// in loops over messages or text.
+    /// in loops over messages.
     ///
     /// - Parameter work: the approximate number of bytes processed since the last call.
-    func step(_ work: Int = 1_024) throws(QueryStop) {
+    func step(_ work: Int) throws(QueryStop) {
         uncheckedWork += work
         guard uncheckedWork >= 1 << 20 else { return }
         uncheckedWork = 0
@@ -61,16 +58,12 @@ final class QueryGuard: @unchecked Sendable {
         try check()
     }
 
-    func beginPass() { (passRows, passBytes) = (0, 0) }
+    func beginPass() { passRows = 0 }
 
-    /// Counts a message that the query reads.
-    func count(_ source: Int, bytes: Int) throws(QueryStop) {
-        figures.sources[source].messages += 1
-        figures.sources[source].bytes += UInt64(bytes)
-        passBytes += bytes
-        if let limit = limits.bytes, figures.bytes > UInt64(limit) { throw .limit(.bytes(limit)) }
-        if passBytes > passByteLimit { throw .limit(.bytes(passByteLimit)) }
-        try step(bytes)
+    /// The number of further rows with which the query exceeds a row limit. The worker need not look for more.
+    var rowsUntilLimit: Int {
+        let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
+        return min(left, passRowLimit - passRows, .max - 1) + 1
     }
 
     /// Counts a row of the result.

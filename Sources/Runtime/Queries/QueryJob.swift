@@ -4,7 +4,7 @@ import Model
 import NIOCore
 import Synchronization
 
-/// Runs one query in time slices.
+/// Runs one query in time slices. SQLite runs in a worker process (``QueryExecution``).
 ///
 /// The slices run one after another on the threads of the ``QueryService``. Code that runs outside a slice must not
 /// touch the query's working state. It asks for the next slice through `control`, which has a lock.
@@ -38,7 +38,10 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     }
 
     // The properties below need no lock: only the thread that currently runs the query uses them.
-    private var plan: QueryPlan?
+    private var execution: QueryExecution?
+    /// The rows of the worker's last report that are not processed yet, and the state of the worker after these rows.
+    private var reported: ArraySlice<QueryRow> = []
+    private var workerState = WorkerReport.State.running
     private var rows: [QueryRow] = []
     private var bytes = 0
     private var number = 0
@@ -67,7 +70,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         self.service = service
         self.deliver = deliver
         guardian = QueryGuard(limits: task.query.limits, settings: service.settings)
-        memory = QueryMemory(limit: service.settings.memoryPerQuery, of: share.memory, guardian: guardian)
+        memory = QueryMemory(limit: service.settings.memoryPerQuery, of: share.memory)
         guardian.figures.id = UUID().uuidString.lowercased()
         guardian.figures.started = systemClock().wall
         guardian.figures.limits = Self.limits(of: task.query, service.settings)
@@ -136,9 +139,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private func run() {
         control.withLock { $0.isWanted = false }
         service.turns.waitForTurn(ObjectIdentifier(self), of: share)
-        memory.enter()
-        CrashMarker.run(marking: task.query.crashMarkerPath, runSlice)
-        QueryMemory.leave()
+        runSlice()
         service.turns.end(ObjectIdentifier(self))
         let again = control.withLock { control in
             guard !control.isOver, control.isWanted else {
@@ -161,31 +162,57 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private func slice() throws(QueryStop) {
         guard !control.withLock({ $0.isOver }) else { return }
         try guardian.check()
-        let plan = try preparedPlan()
+        let execution = try startedExecution()
         if isWaitingForMessages {
-            try checkForNewMessages(plan)
+            try checkForNewMessages(execution)
             guard !isWaitingForMessages else { return }
         }
         while true {
             if isFull {
                 guard useCredit() else { return }
-                return deliverRows(plan)
+                return deliverRows()
             }
-            guard try plan.cursor.step() else { return try finishPass(plan) }
-            try guardian.countRow()
-            try append(plan.row(), of: plan)
+            if let row = reported.popFirst() {
+                try guardian.countRow()
+                try append(row)
+                continue
+            }
+            reported = []
+            switch workerState {
+            case .running: try advance(execution)
+            case .passEnded: return try finishPass(execution)
+            case .readLimit(let bytes): throw .limit(.bytes(bytes))
+            case .failed(let sentence): throw .refusal(.queryWrong(sentence))
+            }
         }
     }
 
-    private func preparedPlan() throws(QueryStop) -> QueryPlan {
-        if let plan { return plan }
+    private func startedExecution() throws(QueryStop) -> QueryExecution {
+        if let execution { return execution }
         guardian.yieldTurn = { [unowned self] in self.service.turns.yield(ObjectIdentifier(self), of: self.share) }
-        let plan = try QueryPlan(
-            task, source: service.source, guardian: guardian, memory: memory, settings: service.settings,
-            tick: { [unowned self] in self.tick() })
-        self.plan = plan
-        return plan
+        let execution = try QueryExecution(task, service: service, guardian: guardian, memory: memory)
+        self.execution = execution
+        return execution
     }
+
+    /// Sends the collected rows if they have waited long enough. Then lets the worker run until it reports, at the
+    /// latest when it has enough rows to fill the chunk.
+    private func advance(_ execution: QueryExecution) throws(QueryStop) {
+        guardian.yieldTurn()
+        try guardian.check()
+        let waited = LinkClock.now() - lastDelivery
+        let isDue = (!rows.isEmpty && waited > Self.flushDelay) || task.query.pulse.map { waited >= $0 } ?? false
+        if isDue, execution.shape != nil, useCredit() { deliverRows() }
+        let report = try execution.advance(
+            RowAllowance(
+                rows: min(task.query.chunkRows - rows.count, guardian.rowsUntilLimit, RowAllowance.largest.rows),
+                bytes: min(task.query.chunkBytes - bytes, RowAllowance.largest.bytes)))
+        (reported, workerState) = (report.rows[...], report.state)
+    }
+
+    private var columns: [QueryColumn] { execution?.shape?.columns ?? [] }
+
+    private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
     /// A column name up to this length does not count toward a row's estimated size. Of a longer name, only the excess
     /// counts: a name of 40 bytes adds 8.
@@ -193,9 +220,9 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
 
-    private func append(_ row: QueryRow, of plan: QueryPlan) throws(QueryStop) {
+    private func append(_ row: QueryRow) throws(QueryStop) {
         let size = row.values.reduce(0) { $0 + $1.size }
-        if task.query.isLive, !plan.isIncremental {
+        if task.query.isLive, !isIncremental {
             let count = (current.counts[row] ?? 0) + 1
             if count == 1 { try remember(row, size) }
             current.counts[row] = count
@@ -203,7 +230,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         }
         rows.append(row)
         // Add long column names to the estimated size, because some protocols repeat the names in every row.
-        bytes += plan.columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
+        bytes += columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
         guardian.figures.rows += 1
     }
 
@@ -216,10 +243,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
                     "a live query that groups or orders may have at most \(Self.rememberedRows) different rows"))
         }
         let bytes = size + row.values.count * MemoryLayout<QueryValue>.stride
-        guard memory.reserve(bytes) else {
-            try guardian.check()
-            throw .refusal(.queryWrong(service.settings.memorySentence))
-        }
+        guard memory.reserve(bytes) else { throw .refusal(.queryWrong(service.settings.memorySentence)) }
         current.bytes += bytes
     }
 
@@ -230,25 +254,11 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         }
     }
 
-    /// Called regularly while SQLite works. Sends the collected rows if they have waited long enough. Returns true if
-    /// the query must stop.
-    private func tick() -> Bool {
-        service.turns.yield(ObjectIdentifier(self), of: share)
-        do throws(QueryStop) { try guardian.check() } catch {
-            guardian.stop = error
-            return true
-        }
-        let waited = LinkClock.now() - lastDelivery
-        let isDue = (!rows.isEmpty && waited > Self.flushDelay) || task.query.pulse.map { waited >= $0 } ?? false
-        if isDue, let plan, useCredit() { deliverRows(plan) }
-        return false
-    }
-
     /// Sends the rows found so far to the client. If there are no rows, the chunk only reports the query's progress.
-    private func deliverRows(_ plan: QueryPlan?, end: QueryEnd? = nil) {
+    private func deliverRows(end: QueryEnd? = nil) {
         guardian.figures.elapsed = LinkClock.now() - began
         let chunk = QueryChunk(
-            number: number, columns: plan?.columns ?? [], rows: rows, figures: guardian.figures, end: end)
+            number: number, columns: columns, rows: rows, figures: guardian.figures, end: end)
         if !rows.isEmpty || end != nil { number += 1 }
         (rows, bytes) = ([], 0)
         lastDelivery = LinkClock.now()
@@ -256,9 +266,10 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     }
 
     private func end(_ stop: QueryStop) {
+        execution?.stopWorker()
         switch stop {
         case .cancelled: break
-        case .limit(let limit): deliverRows(plan, end: .limit(limit))
+        case .limit(let limit): deliverRows(end: .limit(limit))
         case .refusal(let refusal): deliver(.failure(refusal))
         }
         close()
@@ -271,16 +282,18 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return [control.timer, control.passTimer]
         }
         for timer in timers { timer?.cancel() }
-        plan = nil
+        (execution, reported) = (nil, [])
         (remembered, current) = (RememberedRows(), RememberedRows())
+        memory.releaseAll()
         service.closed(self)
     }
 
     // MARK: Live
 
-    private func finishPass(_ plan: QueryPlan) throws(QueryStop) {
-        guard task.query.isLive, plan.isIncremental || task.query.repeatsAggregates else {
-            deliverRows(plan, end: .complete)
+    private func finishPass(_ execution: QueryExecution) throws(QueryStop) {
+        guard task.query.isLive, isIncremental || task.query.repeatsAggregates else {
+            execution.stopWorker()
+            deliverRows(end: .complete)
             return close()
         }
         control.withLock { $0.passTimer }?.cancel()
@@ -289,20 +302,22 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         let now = LinkClock.now()
         // Pause for at least four times as long as this execution took, so that slow queries run less often.
         nextPass = now + max(service.settings.liveInterval, (now - passBegan) * 4)
-        try plan.finishPass()
+        try execution.finishPass()
         isWaitingForMessages = true
         lastMessageTime = now
-        try checkForNewMessages(plan)
+        try checkForNewMessages(execution)
     }
 
     /// Sends the collected rows if the client is ready for them. Executes the statement again if the topics have new
     /// messages.
-    private func checkForNewMessages(_ plan: QueryPlan) throws(QueryStop) {
+    private func checkForNewMessages(_ execution: QueryExecution) throws(QueryStop) {
+        try execution.checkWorker()
         let now = LinkClock.now()
         let isPulse = task.query.pulse.map { now - lastDelivery >= $0 } ?? false
-        if !rows.isEmpty || isPulse, useCredit() { deliverRows(plan) }
-        if rows.isEmpty, now >= nextPass, try plan.hasNewMessages() {
-            try plan.startPass()
+        if !rows.isEmpty || isPulse, useCredit() { deliverRows() }
+        if rows.isEmpty, now >= nextPass, try execution.hasNewMessages() {
+            execution.startPass()
+            workerState = .running
             isWaitingForMessages = false
             beginPass()
             return

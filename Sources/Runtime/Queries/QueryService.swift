@@ -1,10 +1,10 @@
 import Broker
-import CSQLite
+import Logging
 import Model
 import NIOCore
 import Synchronization
 
-/// Runs a node's queries on dedicated threads. Only a few queries run at a time.
+/// Runs a node's queries on dedicated threads, each with a worker process. Only a few queries run at a time.
 ///
 /// A query does not occupy a thread while it waits for its client or for messages.
 package final class QueryService: Sendable {
@@ -12,6 +12,7 @@ package final class QueryService: Sendable {
     let source: QuerySource
     /// The event loop that runs the queries' timers. The queries themselves never run on it.
     let timers: any EventLoop
+    let logger: Logger
     let turns: QueryTurns
     private let threads = QueryThreads()
     private let memory: MemoryBudget
@@ -22,10 +23,11 @@ package final class QueryService: Sendable {
         var shares: [QuotaOwner: QueryShare] = [:]
     }
 
-    package init(settings: QuerySettings, source: QuerySource, timers: any EventLoop) {
+    package init(settings: QuerySettings, source: QuerySource, timers: any EventLoop, logger: Logger) {
         self.settings = settings
         self.source = source
         self.timers = timers
+        self.logger = logger
         turns = QueryTurns(limit: settings.turns)
         memory = MemoryBudget(limit: settings.memory)
     }

@@ -27,8 +27,7 @@ package struct QuerySettings: Sendable {
     /// The maximum size of a single value, and of a row inside SQLite (for example, during a sort). Default 2 MiB,
     /// which fits a message of the largest configurable size plus the other columns.
     ///
-    /// SQLite cannot be interrupted while it processes one value, so this size also limits how long it takes to stop a
-    /// query.
+    /// A worker cannot pause while SQLite processes one value, so this size also limits how long it keeps its turn.
     package var valueBytes = 2 << 20
     /// The maximum size of a row in the result. Default 8 MiB.
     package var rowBytes = 8 << 20

@@ -1,26 +1,19 @@
-import Broker
 import Dispatch
 import Model
 import Synchronization
 
 /// A thread pool for queries. It starts threads on demand, so that one query does not block another.
+///
+/// The threads never end, because the system would then kill the workers that they have started.
 final class QueryThreads: Sendable {
     /// The maximum number of threads, chosen to match the default limit on active queries. When all threads are busy,
     /// further work is queued.
     private static let limit = 64
-    /// How long an idle thread waits for work before it ends, in seconds.
-    private static let timeout = 10.0
-    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement.
-    ///
-    /// For some statements, the depth of SQLite's recursion grows with the length of the text. For example, `VALUES`
-    /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
-    /// system allocates only the pages that are used.
-    private static let stackSize = SQLStatement.limit * 1_024
 
     private struct State {
         var count = 0
-        /// The number of threads that are waiting for work.
-        var idle = 0
+        /// The number of work items that are queued or running.
+        var unfinished = 0
         var work: [@Sendable () -> Void] = []
     }
 
@@ -29,57 +22,31 @@ final class QueryThreads: Sendable {
 
     func submit(_ body: @escaping @Sendable () -> Void) {
         let startsThread = state.withLock { state in
-            if state.idle == 0, state.count < Self.limit {
-                state.count += 1
-                return true
-            }
             state.work.append(body)
-            if state.idle > 0 {
-                state.idle -= 1
-                signal.signal()
-            }
-            return false
-        }
-        if startsThread { LinkThread(name: "roost-query", stackSize: Self.stackSize) { self.run(body) }.detach() }
-    }
-
-    private func run(_ first: @escaping @Sendable () -> Void) {
-        first()
-        while let next = next() { next() }
-    }
-
-    /// Waits for work. Returns nil if none arrives within `timeout`. The calling thread must then exit.
-    private func next() -> (@Sendable () -> Void)? {
-        let isIdle = state.withLock { state in
-            // If work is queued, take it at once. If there is none, this thread becomes idle.
-            guard state.work.isEmpty else { return false }
-            state.idle += 1
+            state.unfinished += 1
+            guard state.count < min(state.unfinished, Self.limit) else { return false }
+            state.count += 1
             return true
         }
-        while isIdle, signal.wait(timeout: .now() + Self.timeout) == .timedOut {
-            let isOver = state.withLock { state in
-                // If `idle` is 0, `submit` assigned work to this thread just as the wait timed out. Wait again, to
-                // receive the signal for that work.
-                guard state.idle > 0 else { return false }
-                state.idle -= 1
-                state.count -= 1
-                return true
-            }
-            if isOver { return nil }
-        }
-        // The queue may be empty again, because another thread may have taken the work.
-        return state.withLock { state -> @Sendable () -> Void in
-            guard !state.work.isEmpty else { return {} }
-            return state.work.removeFirst()
+        signal.signal()
+        if startsThread { LinkThread(name: "roost-query") { self.run() }.detach() }
+    }
+
+    private func run() {
+        while true {
+            signal.wait()
+            let body = state.withLock { $0.work.removeFirst() }
+            body()
+            state.withLock { $0.unfinished -= 1 }
         }
     }
 }
 
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
-/// A query needs a *turn* (a time slice) to run. The query can hand its turn to a waiting query whenever SQLite calls
-/// the progress handler, and after each MiB that it processes. If neither happens in time, the next query starts
-/// anyway, and both run at the same time.
+/// A query needs a *turn* (a time slice) to run. The query can hand its turn to a waiting query whenever its worker
+/// reports, and after each MiB that the node reads for it. If neither happens in time, the next query starts anyway,
+/// and both run at the same time.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)

@@ -104,20 +104,8 @@ final class ScheduleRunner: Sendable {
     private func runQuery(
         _ sql: String, _ parameters: [UInt8], of schedule: Schedule, on port: FrontPort
     ) async -> Outcome {
-        // Never repeat a query that has crashed this node, or the node would crash again after every restart.
-        let marker = "\(engine.settings.directory)/crashed-\(schedule.id)"
-        guard !CrashMarker.exists(at: marker) else {
-            engine.logger.error(
-                "a schedule is not run because its query has crashed this node",
-                metadata: ["schedule": "\(schedule.id)", "file": "\(marker)"])
-            let sentence =
-                "this node no longer runs the query, because the query has crashed it: replace or remove the "
-                + "schedule, or ask the operator to update SQLite and delete the file crashed-\(schedule.id)"
-            return Outcome(refusal: .queryWrong(sentence))
-        }
         var outcome = Outcome()
         var query = Query(sql: sql)
-        query.crashMarkerPath = marker
         do {
             if !parameters.isEmpty { query.parameters = try QueryParameters(try JSONView(parsing: parameters)) }
         } catch {

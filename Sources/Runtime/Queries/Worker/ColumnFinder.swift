@@ -18,7 +18,6 @@ struct ColumnFinder {
     private let tables: [TopicTable]
     private let statement: SQLStatement
     private let query: Query
-    private let mustStop: () -> Bool
     /// For each table in the SQL statement, its index in `tables`; nil if the table is not a topic.
     private let indexes: [Int?]
     /// For each topic, the columns that the SQL statement uses.
@@ -26,20 +25,16 @@ struct ColumnFinder {
     /// The names in the SQL statement that were not found as fields in recent messages.
     private var missing: [SQLStatement.Reference] = []
 
-    /// - Parameter mustStop: called regularly while messages are searched; true ends the search.
-    init(
-        _ tables: [TopicTable], _ statement: SQLStatement, _ query: Query, mustStop: @escaping () -> Bool
-    ) throws(QueryStop) {
+    init(_ tables: [TopicTable], _ statement: SQLStatement, _ query: Query) throws(QueryStop) {
         self.tables = tables
         self.statement = statement
         self.query = query
-        self.mustStop = mustStop
         guard !statement.isNatural || query.columns == .fields else {
             throw .refusal(.queryWrong("NATURAL JOIN is not supported here: name the fields, as in JOIN … USING (id)"))
         }
         named = Array(repeating: [], count: tables.count)
         var numbers: [String: Int] = [:]
-        for (number, table) in tables.enumerated() { numbers[table.definition.name.text] = number }
+        for (number, table) in tables.enumerated() { numbers[table.name] = number }
         indexes = statement.tables.map { numbers[$0.name] }
         for reference in statement.references where !TopicColumn.isCommon(reference.path) {
             if try !add(reference, isMissing: false) { missing.append(reference) }
@@ -71,7 +66,7 @@ struct ColumnFinder {
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
         var count = 0
         for owner in owners {
-            try tables[owner].guardian.step(1 << 14)
+            tables[owner].progress.step(1 << 14)
             switch try tables[owner].find(reference.path) {
             case .column(let column, let name):
                 try add(column, name, to: owner)
@@ -81,7 +76,7 @@ struct ColumnFinder {
                 let words = names.map { "\"\($0)\"" }.joined(separator: " or ")
                 throw .refusal(
                     .queryWrong(
-                        "\"\(reference.path)\" is ambiguous in \"\(tables[owner].definition.name)\": "
+                        "\"\(reference.path)\" is ambiguous in \"\(tables[owner].name)\": "
                             + "write \(words)"
                     ))
             case .nothing: break
@@ -126,7 +121,7 @@ struct ColumnFinder {
         missing.removeAll { names.contains($0) }
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {
             let paths = names.filter { owners(of: $0).contains(owner) }.map(\.path)
-            try tables[owner].searchAllMessages(for: paths, mustStop: mustStop)
+            try tables[owner].searchAllMessages(for: paths)
         }
         for reference in names where try !add(reference, isMissing: true) {
             var owners: [Int] = []
@@ -147,7 +142,7 @@ struct ColumnFinder {
     }
 
     private func refusal(_ name: String, _ owners: [Int], _ nearest: String?) throws(QueryStop) -> String {
-        let topics = owners.map { "\"\(tables[$0].definition.name)\"" }.joined(separator: " or ")
+        let topics = owners.map { "\"\(tables[$0].name)\"" }.joined(separator: " or ")
         let words = "no message of \(topics) has the field \"\(name)\""
         if let nearest { return words + "; did you mean \"\(nearest)\"?" }
         var fields: [String] = []

@@ -1,38 +1,29 @@
 import Broker
-import Journal
 import Model
 
-/// The SQL table through which one query reads a topic. Used only by the thread that runs the query.
+/// The SQL table through which one query reads a topic.
 final class TopicTable {
     /// How many recent messages are examined to find out which fields the topic's messages have.
     static let sample = 1_000
     /// The search for a field starts with this many recent messages, which is usually enough to find it.
     private static let smallSample = 16
 
-    let definition: TopicDefinition
-    /// The index of the topic in the query's statistics.
+    let name: String
+    /// The index of the topic in the worker's assignment.
     let number: Int
-    let source: QuerySource
-    let guardian: QueryGuard
+    /// The approximate number of messages in the topic.
+    let total: Int
+    let node: NodeConnection
+    let progress: QueryProgress
     let numbersPartitions: Bool
-    private let memory: QueryMemory
+    private let memory: WorkerMemory
     private let settings: QuerySettings
-    /// The user whose read permission is checked for each row; nil if the user may read all rows.
-    let viewer: Principal?
     private(set) var columns: [Column] = []
     /// The kinds of values that SQLite received for each column.
     private(set) var kinds: [ColumnKinds] = []
     private var known: [Int: TopicFields] = [:]
     /// Whether reading a message currently counts towards the query's limits.
     private(set) var countsMessages = true
-    /// The range of messages that the query sees. It starts after the cursor `base`, and ends at the local sequence
-    /// number `through`. Neither value changes while the statement is being executed.
-    var base = Cursor()
-    var through: UInt64
-    /// The cursor up to which a live query has read.
-    var reached = Cursor()
-    private(set) var total = 0
-    private(set) var wantsEverything = true
     private var indexes: [Int: LookupIndex] = [:]
     private var lookups: [Int: Int] = [:]
     private var lookupBytes = 0
@@ -47,44 +38,16 @@ final class TopicTable {
     }
 
     init(
-        _ definition: TopicDefinition, number: Int, source: QuerySource, guardian: QueryGuard, memory: QueryMemory,
-        through: UInt64, columns: Query.Columns, settings: QuerySettings, viewer: Principal?
-    ) throws(QueryStop) {
-        self.definition = definition
+        topic number: Int, of assignment: WorkerAssignment, node: NodeConnection, progress: QueryProgress,
+        memory: WorkerMemory
+    ) {
+        (name, total) = assignment.topics[number]
         self.number = number
-        self.source = source
-        self.guardian = guardian
-        self.through = through
+        self.node = node
+        self.progress = progress
         self.memory = memory
-        self.settings = settings
-        self.viewer = viewer
-        numbersPartitions = columns == .messages
-        total = try survey(Cursor(), limit: 0).total
-    }
-
-    func survey(
-        _ cursor: Cursor, from: WallTime? = nil, until: WallTime? = nil, limit: Int
-    ) throws(QueryStop) -> SurveyPage {
-        let page = try source.survey(
-            SurveyRead(
-                topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
-                until: until, limit: limit), guardian)
-        // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
-        // reveal their number, so report 0.
-        guardian.figures.sources[number].total = page.isRestricted && viewer != nil ? 0 : UInt64(page.total)
-        return page
-    }
-
-    /// Restricts the query to the newest `count` messages.
-    func keepNewest(_ count: Int) throws(QueryStop) {
-        base = try source.start(ofLast: count, definition.name, generation: definition.generation, guardian)
-    }
-
-    /// Starts a new execution of the statement, over the messages from `base` to `through`. Drops the lookup indexes.
-    func startPass(base: Cursor, through: UInt64) {
-        self.base = base
-        self.through = through
-        dropLookups()
+        settings = assignment.settings
+        numbersPartitions = assignment.query.columns == .messages
     }
 
     /// Drops the lookup indexes and releases their memory.
@@ -98,10 +61,9 @@ final class TopicTable {
     /// Reserves memory for a lookup index.
     func reserveLookup(_ bytes: Int) throws(QueryStop) {
         guard memory.reserve(bytes) else {
-            try guardian.check()
             throw .refusal(
                 .queryWrong(
-                    "the join needs an index of the rows of \"\(definition.name)\", but " + settings.memorySentence
+                    "the join needs an index of the rows of \"\(name)\", but " + settings.memorySentence
                         + ". Join fewer rows, for example with WHERE in a subquery"))
         }
         lookupBytes += bytes
@@ -110,30 +72,11 @@ final class TopicTable {
     /// Reserves memory for a cursor on this table. The cursor must return it with ``releaseCursorMemory(_:)``.
     func reserveCursorMemory(_ bytes: Int) throws(QueryStop) {
         guard memory.reserve(bytes) else {
-            try guardian.check()
             throw .refusal(.queryWrong(settings.memorySentence))
         }
     }
 
     func releaseCursorMemory(_ bytes: Int) { memory.release(bytes) }
-
-    /// Whether there are messages up to `sequence` that the query has not read.
-    func hasNewMessages(through sequence: UInt64) throws(QueryStop) -> Bool {
-        let kept = through
-        through = sequence
-        defer { through = kept }
-        return try !survey(reached, limit: 1).locations.isEmpty
-    }
-
-    /// Returns the cursor after the last message that the query may see (see `through`).
-    func end() throws(QueryStop) -> Cursor {
-        var cursor = reached
-        while true {
-            let page = try survey(cursor, limit: 65_536)
-            cursor = page.cursor
-            if page.isAtEnd { return cursor }
-        }
-    }
 
     // MARK: Columns
 
@@ -214,11 +157,9 @@ final class TopicTable {
     func fields(ofNewest count: Int) throws(QueryStop) -> TopicFields {
         if let known = known[count] { return known }
         var fields = TopicFields()
-        let kept = base
-        base = try source.start(ofLast: count, definition.name, generation: definition.generation, guardian)
         countsMessages = false
-        defer { (base, countsMessages) = (kept, true) }
-        var scan = try TopicScan(self)
+        defer { countsMessages = true }
+        var scan = TopicScan(self, start: .newest(count))
         while let row = try scan.next() { fields.read(row) }
         known[count] = fields
         return fields
@@ -234,20 +175,15 @@ final class TopicTable {
 
     /// Searches all messages, oldest first, for fields with these names. Also records any other fields found along the
     /// way.
-    ///
-    /// - Parameter mustStop: called regularly; returning true ends the search.
-    func searchAllMessages(for names: [String], mustStop: () -> Bool) throws(QueryStop) {
+    func searchAllMessages(for names: [String]) throws(QueryStop) {
         var fields = try fields(ofNewest: Self.sample)
         var wanted = names.filter { !fields.has($0) }
-        let kept = base
-        (base, countsMessages) = (Cursor(), false)
-        defer { (base, countsMessages) = (kept, true) }
-        var scan = try TopicScan(self)
-        var (count, bytes) = (0, 0)
+        countsMessages = false
+        defer { countsMessages = true }
+        var scan = TopicScan(self, start: .oldest)
+        var bytes = 0
         while !wanted.isEmpty, let row = try scan.next() {
-            count += 1
             bytes += row.payload.count
-            if count.isMultiple(of: 256), mustStop() { throw guardian.stop ?? .cancelled }
             guard bytes <= settings.bytes else {
                 fields.isIncomplete = true
                 break

@@ -13,7 +13,6 @@ final class QueryPlan {
     /// Whether a live query can process new messages without reading the earlier ones again.
     let isIncremental: Bool
     private let database: QueryDatabase
-    private let source: QuerySource
     private let rowBytes: Int
     /// For each result column, the table and column that it is read from; nil if the result column is computed.
     private let origins: [(table: Int, column: Int)?]
@@ -25,26 +24,19 @@ final class QueryPlan {
     private static let originColumns = ["_offset", "_partition", "_timestamp", "__keysize", "__valuesize"]
 
     init(
-        _ task: QueryTask, source: QuerySource, guardian: QueryGuard, memory: QueryMemory, settings: QuerySettings,
-        tick: @escaping () -> Bool
+        _ assignment: WorkerAssignment, node: NodeConnection, progress: QueryProgress, memory: WorkerMemory
     ) throws(QueryStop) {
-        let (query, statement) = (task.query, task.statement)
-        self.source = source
-        let through = source.sequence()
-        try Self.refuseSimilarNames(task.topics)
-        var tables: [TopicTable] = []
-        for (number, topic) in task.topics.enumerated() {
-            tables.append(
-                try TopicTable(
-                    topic, number: number, source: source, guardian: guardian, memory: memory, through: through,
-                    columns: query.columns, settings: settings, viewer: task.viewer))
-            if let newest = query.newest { try tables[number].keepNewest(newest) }
+        let (query, settings) = (assignment.query, assignment.settings)
+        let statement: SQLStatement
+        do { statement = try SQLStatement(query.sql) } catch { throw .refusal(error) }
+        try Self.refuseSimilarNames(assignment.topics.map(\.name))
+        let tables = assignment.topics.indices.map {
+            TopicTable(topic: $0, of: assignment, node: node, progress: progress, memory: memory)
         }
         self.tables = tables
-        var finder = try ColumnFinder(tables, statement, query, mustStop: tick)
+        var finder = try ColumnFinder(tables, statement, query)
         let plain = statement.text()
-        database = try Self.database(tables, &finder, plain, guardian: guardian, settings: settings)
-        database.watch(tick)
+        database = try Self.database(tables, &finder, plain, progress: progress, settings: settings)
         let isAggregate: Bool
         if statement.isSimple, query.columns == .messages || query.isLive {
             let instructions = try database.instructions(of: plain)
@@ -61,7 +53,7 @@ final class QueryPlan {
         cursor = try database.prepare(hasSourceMessage ? statement.text(adding: addition + " ") : plain)
         try cursor.bind(query.parameters)
         var names = Array(cursor.names.dropLast(hasSourceMessage ? Self.originColumns.count : 0))
-        let indexes = Dictionary(uniqueKeysWithValues: tables.enumerated().map { ($1.definition.name.text, $0) })
+        let indexes = Dictionary(uniqueKeysWithValues: tables.enumerated().map { ($1.name, $0) })
         origins = names.indices.map { [cursor] column in
             guard let origin = cursor.origin(column), let table = indexes[origin.table],
                 let index = tables[table].columns.firstIndex(where: { $0.name == origin.column })
@@ -82,9 +74,9 @@ final class QueryPlan {
     }
 
     /// Refuses topics whose names differ only in case. Topic names are case-sensitive, but SQL table names are not.
-    private static func refuseSimilarNames(_ topics: [TopicDefinition]) throws(QueryStop) {
+    private static func refuseSimilarNames(_ topics: [String]) throws(QueryStop) {
         var seen: [String: String] = [:]
-        for topic in topics.map(\.name.text) {
+        for topic in topics {
             if let other = seen.updateValue(topic, forKey: topic.uppercased()) {
                 throw .refusal(
                     .queryWrong(
@@ -100,12 +92,12 @@ final class QueryPlan {
     /// Creates a database for the statement. If SQLite reports a missing column, finds it in the topics and tries
     /// again.
     private static func database(
-        _ tables: [TopicTable], _ finder: inout ColumnFinder, _ text: String, guardian: QueryGuard,
+        _ tables: [TopicTable], _ finder: inout ColumnFinder, _ text: String, progress: QueryProgress,
         settings: QuerySettings
     ) throws(QueryStop) -> QueryDatabase {
         for attempt in 1... {
             try finder.define()
-            let database = try QueryDatabase(tables, guardian: guardian, settings: settings)
+            let database = try QueryDatabase(tables, progress: progress, settings: settings)
             do throws(QueryStop) {
                 _ = try database.prepare(text)
                 return database
@@ -200,28 +192,10 @@ extension QueryPlan {
     /// Parses a `_timestamp`.
     private static func time(_ text: String) -> WallTime { Timestamp.time(text) ?? WallTime(milliseconds: 0) }
 
-    /// Ends one execution of a live query's statement, and records how far the query has read.
-    func finishPass() throws(QueryStop) {
+    /// Ends one execution of the statement, so that a live query can execute it again.
+    func finishPass() {
         cursor.reset()
-        for table in tables {
-            table.dropLookups()
-            table.reached = try table.end()
-        }
-    }
-
-    /// Whether there are new messages since the statement was last executed.
-    func hasNewMessages() throws(QueryStop) -> Bool {
-        let now = source.sequence()
-        for table in tables {
-            if try table.hasNewMessages(through: now) { return true }
-        }
-        return false
-    }
-
-    /// Starts the next execution of a live query's statement. An incremental query reads only new messages.
-    func startPass() throws(QueryStop) {
-        let now = source.sequence()
-        for table in tables { table.startPass(base: isIncremental ? table.reached : Cursor(), through: now) }
+        for table in tables { table.dropLookups() }
     }
 }
 

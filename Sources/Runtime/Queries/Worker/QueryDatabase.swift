@@ -9,20 +9,19 @@ final class QueryDatabase {
     private var handle: OpaquePointer?
     private let module: UnsafeMutablePointer<sqlite3_module>
     private let tables = TopicModule.Tables()
-    let guardian: QueryGuard
+    let progress: QueryProgress
     private let settings: QuerySettings
     /// The function or table that the authorizer rejected, for the error message.
     private var forbidden: String?
     /// The column that SQLite has reported as missing in the last statement.
     private(set) var missingColumn: String?
-    private var onProgress: () -> Bool = { false }
 
     /// The number of SQLite instructions between two calls of the progress handler.
     private static let progressInterval: CInt = 2_000
 
     /// - Parameter topics: the topic tables. Their columns must already be defined.
-    init(_ topics: [TopicTable], guardian: QueryGuard, settings: QuerySettings) throws(QueryStop) {
-        self.guardian = guardian
+    init(_ topics: [TopicTable], progress: QueryProgress, settings: QuerySettings) throws(QueryStop) {
+        self.progress = progress
         self.settings = settings
         tables.all = topics
         module = .allocate(capacity: 1)
@@ -32,11 +31,12 @@ final class QueryDatabase {
             throw failure(sqlite3_errcode(handle))
         }
         setLimits(settings)
+        watchProgress()
         sqlite3_create_module_v2(handle, TopicModule.name, module, Unmanaged.passUnretained(tables).toOpaque(), nil)
         QueryFunctions.add(to: handle, of: self)
         try run("PRAGMA temp_store = FILE")
         for (number, topic) in topics.enumerated() {
-            let name = SQLStatement.quote(topic.definition.name.text)
+            let name = SQLStatement.quote(topic.name)
             try run("CREATE VIRTUAL TABLE temp.\(name) USING \(TopicModule.name)(\(number))")
         }
         // Use `json_each` and `json_tree` once before installing the authorizer. SQLite declares these tables on first
@@ -54,7 +54,7 @@ final class QueryDatabase {
     /// SQLite's in-memory file system, which holds temporary tables and sort data.
     ///
     /// Without a file system, SQLite sorts all data in one step that cannot be interrupted. With a file system, it
-    /// sorts in blocks of 1 MiB (vdbesort.c), so a query can be stopped during a sort.
+    /// sorts in blocks of 1 MiB (vdbesort.c), so a query can give up its turn during a sort.
     private static let fileSystem = "memdb"
 
     /// Decides what a statement may do (SQLite's authorizer callback). A statement may read the query's topics and the
@@ -100,13 +100,14 @@ final class QueryDatabase {
         ] as [(CInt, CInt)] { sqlite3_limit(handle, limit, value) }
     }
 
-    /// Calls `body` every few thousand SQLite instructions. If `body` returns true, the query ends.
-    func watch(_ body: @escaping () -> Bool) {
-        onProgress = body
+    /// Lets the query report to the node every few thousand SQLite instructions.
+    private func watchProgress() {
         sqlite3_progress_handler(
             handle, Self.progressInterval,
-            { Unmanaged<QueryDatabase>.fromOpaque($0!).takeUnretainedValue().onProgress() ? 1 : 0 },
-            Unmanaged.passUnretained(self).toOpaque())
+            { progress in
+                Unmanaged<QueryProgress>.fromOpaque(progress!).takeUnretainedValue().tick()
+                return 0
+            }, Unmanaged.passUnretained(progress).toOpaque())
     }
 
     private func run(_ sql: String) throws(QueryStop) {
@@ -155,10 +156,7 @@ final class QueryDatabase {
 
     /// Converts SQLite's error code to the reason why the query stops.
     func failure(_ code: CInt) -> QueryStop {
-        if let stop = guardian.stop { return stop }
-        // `QueryMemory` refuses all allocations of a query that was cancelled or has timed out. SQLite may then report
-        // "out of memory", so check for the real reason first.
-        do throws(QueryStop) { try guardian.check() } catch { return error }
+        if let stop = progress.stop { return stop }
         let words = String(cString: sqlite3_errmsg(handle)).streamSafe
         // For a forbidden function, SQLite returns a general error instead of SQLITE_AUTH.
         if let forbidden { return .refusal(.queryWrong("a query cannot use \(forbidden)")) }

@@ -3,8 +3,8 @@ import Glibc
 
 /// The functions that queries can call, including replacements for some of SQLite's.
 ///
-/// SQLite cannot be interrupted during a function call. A built-in function is therefore allowed only if its running
-/// time is linear in the size of its arguments.
+/// A worker cannot give up its turn during a call of a built-in function. Such a function is therefore allowed only if
+/// its running time is linear in the size of its arguments.
 ///
 /// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for texts of a megabyte.
 ///   Roost replaces them with interruptible versions that give the same results.
@@ -59,18 +59,10 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Tells the ``QueryGuard`` how much text was processed, and checks whether the query must stop. If it must stop,
-    /// sets an error as the SQL function's result and returns false.
-    private static func mayContinue(_ context: OpaquePointer?, _ work: Int) -> Bool {
-        Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef { database in
-            do throws(QueryStop) {
-                try database.guardian.step(work)
-                return true
-            } catch {
-                database.guardian.stop = error
-                sqlite3_result_error_code(context, SQLITE_INTERRUPT)
-                return false
-            }
+    /// Counts processed text, so that the query can give up its turn during a long call.
+    private static func step(_ context: OpaquePointer?, _ work: Int) {
+        Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef {
+            $0.progress.step(work)
         }
     }
 
@@ -150,7 +142,7 @@ enum QueryFunctions {
         var rest = whole[...]
         while atStart, !rest.isEmpty, let character = characters.first(where: { rest.starts(with: $0) }) {
             rest = rest.dropFirst(character.count)
-            guard mayContinue(context, characters.count * 4) else { return }
+            step(context, characters.count * 4)
         }
         while atEnd, !rest.isEmpty,
             let character = characters.first(where: {
@@ -158,7 +150,7 @@ enum QueryFunctions {
             })
         {
             rest = rest.dropLast(character.count)
-            guard mayContinue(context, characters.count * 4) else { return }
+            step(context, characters.count * 4)
         }
         setResult(rest, to: context)
     }
@@ -185,8 +177,8 @@ enum QueryFunctions {
             }
         }
         guard let pattern = text(arguments[0]), let text = text(arguments[1]) else { return }
-        let matches = TextPattern(pattern, style, escape: escape).matches(text) { mayContinue(context, $0) }
-        if let matches { sqlite3_result_int(context, matches ? 1 : 0) }
+        let matches = TextPattern(pattern, style, escape: escape).matches(text) { step(context, $0) }
+        sqlite3_result_int(context, matches ? 1 : 0)
     }
 }
 
@@ -280,9 +272,8 @@ struct TextPattern {
     /// Whether the pattern matches the whole text. After a mismatch, the search backtracks only to the most recent `%`.
     /// The number of steps is therefore at most pattern length × text length.
     ///
-    /// - Parameter mayContinue: called regularly with the amount of work done since the last call. If it returns false,
-    ///   matching stops and the result is nil.
-    func matches(_ text: UnsafeBufferPointer<UInt8>, mayContinue: (Int) -> Bool) -> Bool? {
+    /// - Parameter onProgress: called regularly with the amount of work done since the last call.
+    func matches(_ text: UnsafeBufferPointer<UInt8>, onProgress: (Int) -> Void) -> Bool {
         var (byteIndex, position) = (0, 0)
         /// Where to resume after a mismatch: `byteIndex` is just after the pattern's most recent `%`, and `position` is
         /// the place in the text.
@@ -292,7 +283,7 @@ struct TextPattern {
             steps += 1
             if steps >= 0x1000 {
                 steps = 0
-                guard mayContinue(1 << 15) else { return nil }
+                onProgress(1 << 15)
             }
             var (nextByteIndex, nextPosition) = (byteIndex, position)
             let part = part(&nextByteIndex)

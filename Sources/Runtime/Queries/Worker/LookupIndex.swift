@@ -14,7 +14,7 @@ struct LookupIndex {
 
     /// Reads the whole topic.
     init(_ table: TopicTable, column: TopicColumn) throws(QueryStop) {
-        var scan = try TopicScan(table)
+        var scan = TopicScan(table)
         var hashes: [Int?] = []
         while let row = try scan.next() {
             // `reserveLookup` enforces a memory limit, which also keeps the number of rows within `Int32`.

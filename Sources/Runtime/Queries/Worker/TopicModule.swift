@@ -69,13 +69,13 @@ enum TopicModule {
         return Unmanaged<TopicCursor>.fromOpaque(pointer.pointee.object).takeUnretainedValue()
     }
 
-    /// Runs `body`. If it throws, stores the error in the ``QueryGuard`` and interrupts SQLite.
+    /// Runs `body`. If it throws, stores the error in the ``QueryProgress`` and interrupts SQLite.
     private static func run(_ table: TopicTable, _ body: () throws(QueryStop) -> Void) -> CInt {
         do throws(QueryStop) {
             try body()
             return SQLITE_OK
         } catch {
-            table.guardian.stop = error
+            table.progress.stop = error
             return SQLITE_INTERRUPT
         }
     }
@@ -201,11 +201,8 @@ enum TopicModule {
     private static func readColumn(
         _ pointer: UnsafeMutablePointer<sqlite3_vtab_cursor>, _ context: OpaquePointer, _ column: CInt
     ) -> CInt {
-        let cursor = Self.cursor(pointer)
-        return run(cursor.table) { () throws(QueryStop) in
-            let value = try cursor.value(of: Int(column))
-            Self.setResult(value, to: context)
-        }
+        Self.setResult(Self.cursor(pointer).value(of: Int(column)), to: context)
+        return SQLITE_OK
     }
 
     private static func value(_ value: OpaquePointer?) -> ColumnValue {

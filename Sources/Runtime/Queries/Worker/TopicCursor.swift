@@ -22,7 +22,7 @@ final class TopicCursor {
     /// Starts a scan of the whole topic, or of a time range.
     func scan(from: WallTime?, until: WallTime?) throws(QueryStop) {
         (index, number) = (nil, 0)
-        topicScan = try TopicScan(table, from: from, until: until)
+        topicScan = TopicScan(table, from: from, until: until)
         try advance()
     }
 
@@ -31,7 +31,7 @@ final class TopicCursor {
     func lookUp(_ value: ColumnValue, in column: Int) throws(QueryStop) {
         guard let index = try table.index(over: column) else { return try scan(from: nil, until: nil) }
         switch value {
-        case .text(let bytes), .json(let bytes): try table.guardian.step(bytes.count)
+        case .text(let bytes), .json(let bytes): table.progress.step(bytes.count)
         case .null, .bool, .integer, .real: break
         }
         topicScan = nil
@@ -68,10 +68,10 @@ final class TopicCursor {
         row = rowIndex < 0 ? nil : index?.row(rowIndex)
     }
 
-    func value(of column: Int) throws(QueryStop) -> ColumnValue {
+    func value(of column: Int) -> ColumnValue {
         guard let row else { return .null }
         // SQLite counts this call as one instruction, but finding a field can mean reading the whole message.
-        try table.guardian.step(row.payload.count + (row.key?.count ?? 0))
+        table.progress.step(row.payload.count + (row.key?.count ?? 0))
         let value = row.value(
             of: table.columns[column].column, parsed: &parsed, numbersPartitions: table.numbersPartitions)
         table.recordKind(of: value, in: column)

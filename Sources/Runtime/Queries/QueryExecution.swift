@@ -1,0 +1,128 @@
+import Broker
+import Logging
+import Model
+
+/// The node's side of a running statement. It starts a worker, and serves the worker's requests for messages and
+/// memory. Releasing this object kills the worker.
+///
+/// The worker runs only during ``advance(_:)``. Used only by the thread that runs the query.
+final class QueryExecution {
+    /// Nil until the worker has prepared the statement.
+    private(set) var shape: ResultShape?
+    private let process: WorkerProcess
+    private let feeds: [TopicFeed]
+    private let source: QuerySource
+    private let guardian: QueryGuard
+    private let memory: QueryMemory
+    private let logger: Logger
+    /// The memory that the worker has reserved, in bytes.
+    private var reserved = 0
+
+    init(_ task: QueryTask, service: QueryService, guardian: QueryGuard, memory: QueryMemory) throws(QueryStop) {
+        self.guardian = guardian
+        self.memory = memory
+        source = service.source
+        var logger = service.logger
+        logger[metadataKey: "user"] = "\(task.user)"
+        self.logger = logger
+        let through = source.sequence()
+        var feeds: [TopicFeed] = []
+        var assignment = WorkerAssignment(query: task.query, topics: [], settings: service.settings)
+        for number in task.topics.indices {
+            let feed = try TopicFeed(topic: number, of: task, through: through, source: source, guardian: guardian)
+            feeds.append(feed)
+            assignment.topics.append(try feed.summary())
+        }
+        self.feeds = feeds
+        // A row can grow to three times its size when invalid UTF-8 is repaired.
+        process = try WorkerProcess(frameLimit: 4 * service.settings.rowBytes)
+        try send(assignment.encoded)
+    }
+
+    /// Lets the worker run until its next report. A healthy worker reports about every 10 ms.
+    func advance(_ allowance: RowAllowance) throws(QueryStop) -> WorkerReport {
+        try send(allowance.encoded)
+        while true {
+            switch try receive() {
+            case .read(let request):
+                guard feeds.indices.contains(request.topic) else { throw invalidMessage() }
+                try send(feeds[request.topic].read(request))
+            case .reserve(let bytes):
+                let isGranted = memory.reserve(bytes)
+                if isGranted { reserved += bytes }
+                try send([isGranted ? 1 : 0])
+            case .release(let bytes):
+                guard bytes <= reserved else { throw invalidMessage() }
+                reserved -= bytes
+                memory.release(bytes)
+            case .prepared(let shape):
+                guard self.shape == nil else { throw invalidMessage() }
+                self.shape = shape
+            case .report(let report):
+                guard report.readings.count == feeds.count else { throw invalidMessage() }
+                for (number, reading) in report.readings.enumerated() {
+                    guardian.figures.sources[number].messages = reading.messages
+                    guardian.figures.sources[number].bytes = reading.bytes
+                }
+                return report
+            }
+        }
+    }
+
+    /// Kills the worker and waits for its end. Call it before the client learns that the query is over: the client may
+    /// start its next query at once, and this one counts against its limits until the worker is gone.
+    func stopWorker() { process.stop() }
+
+    private func send(_ bytes: [UInt8]) throws(QueryStop) {
+        do { try process.socket.send(bytes) { !guardian.mustStop } } catch { throw stop(after: error) }
+    }
+
+    private func receive() throws(QueryStop) -> WorkerMessage {
+        let bytes: [UInt8]
+        do { bytes = try process.socket.receive { !guardian.mustStop } } catch { throw stop(after: error) }
+        guard let message = try? WorkerMessage(decoding: bytes, columns: shape?.columns.count ?? 0) else {
+            throw invalidMessage()
+        }
+        return message
+    }
+
+    private func stop(after failure: WorkerSocket.Failure) -> QueryStop {
+        do throws(QueryStop) { try guardian.check() } catch { return error }
+        return failure == .closed ? workerFailure(process.stop()) : invalidMessage()
+    }
+
+    private func invalidMessage() -> QueryStop { workerFailure("it sent an invalid message") }
+
+    private func workerFailure(_ cause: String) -> QueryStop {
+        logger.warning("the worker process of a query has failed", metadata: ["cause": "\(cause)"])
+        return .refusal(
+            .internal(
+                "the process that ran the query has failed (\(cause)); "
+                    + "the query may need too much memory, or may have triggered a bug in SQLite"))
+    }
+
+    // MARK: Live
+
+    /// Records how far a live query has read.
+    func finishPass() throws(QueryStop) {
+        for feed in feeds { try feed.finishPass() }
+    }
+
+    /// Throws if the worker has ended while it was waiting. A worker that waits sends nothing.
+    func checkWorker() throws(QueryStop) {
+        if process.socket.isReadable { throw workerFailure(process.stop()) }
+    }
+
+    /// Whether there are new messages since the statement was last executed.
+    func hasNewMessages() throws(QueryStop) -> Bool {
+        let now = source.sequence()
+        for feed in feeds where try feed.hasNewMessages(through: now) { return true }
+        return false
+    }
+
+    /// Chooses the messages for the next execution of a live query's statement.
+    func startPass() {
+        let now = source.sequence()
+        for feed in feeds { feed.startPass(through: now, isIncremental: shape?.isIncremental ?? false) }
+    }
+}

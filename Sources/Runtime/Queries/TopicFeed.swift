@@ -1,0 +1,159 @@
+import Broker
+import Journal
+import Model
+
+/// Reads one topic for a query's worker. It runs in the node, and decides which messages the worker gets.
+///
+/// Messages are ordered by time. If messages have the same time, the identity of the node process that wrote each one
+/// breaks the tie.
+final class TopicFeed {
+    private let definition: TopicDefinition
+    /// The index of the topic in the query's statistics.
+    private let number: Int
+    /// The user whose read permission is checked for each row; nil if the user may read all rows.
+    private let viewer: Principal?
+    private let source: QuerySource
+    private let guardian: QueryGuard
+    /// The range of messages that the query sees. It starts after the cursor `base`, and ends at the local sequence
+    /// number `through`. Neither value changes while the statement is being executed.
+    private var base = Cursor()
+    private var through: UInt64
+    /// The cursor up to which a live query has read.
+    private var reached = Cursor()
+
+    init(topic number: Int, of task: QueryTask, through: UInt64, source: QuerySource, guardian: QueryGuard)
+        throws(QueryStop)
+    {
+        definition = task.topics[number]
+        viewer = task.viewer
+        self.number = number
+        self.through = through
+        self.source = source
+        self.guardian = guardian
+        if let newest = task.query.newest { base = try start(ofLast: newest) }
+    }
+
+    /// The topic's name and its number of messages, for SQLite's planner. If the number might include hidden rows, it
+    /// is rounded to a power of two.
+    func summary() throws(QueryStop) -> (name: String, size: Int) {
+        let page = try survey(Cursor(), through: through, limit: 0)
+        let rounded = 1 << (Int.bitWidth - page.total.leadingZeroBitCount)
+        return (definition.name.text, hidesRows(page) ? rounded : page.total)
+    }
+
+    /// Returns an encoded ``MessageBatch``.
+    func read(_ request: BatchRequest) throws(QueryStop) -> [UInt8] {
+        var cursor: Cursor =
+            switch request.start {
+            case .pass: base
+            case .oldest: Cursor()
+            case .newest(let count): try start(ofLast: count)
+            case .after(let cursor): cursor
+            }
+        var batch = MessageBatch.Writer()
+        var reader = MessageReader(storage: source.storage)
+        var missed: UInt64?
+        while true {
+            let page = try survey(
+                cursor, through: through, from: request.from, until: request.until, limit: request.limit)
+            var count = 0
+            for location in page.locations {
+                guard batch.size < MessageBatch.fullSize else { break }
+                try guardian.step(Int(location.size))
+                // If the message is gone, its segment was deleted or compacted after the survey. Ask the log once more
+                // for the message's location. If the message is still missing, skip it.
+                if !append(location, of: page, to: &batch, using: &reader), missed != location.sequence {
+                    missed = location.sequence
+                    break
+                }
+                count += 1
+            }
+            guard count < page.locations.count else { return batch.encoded(next: page.isAtEnd ? nil : page.cursor) }
+            for location in page.locations[..<count] {
+                cursor.advance(page.partitions[Int(location.partition)], to: location.offset)
+            }
+            guard batch.size < MessageBatch.fullSize else { return batch.encoded(next: cursor) }
+        }
+    }
+
+    /// Adds a message to the batch, unless it is hidden. Returns false if the message is no longer at this location.
+    private func append(
+        _ location: MessageLocation, of page: SurveyPage, to batch: inout MessageBatch.Writer,
+        using reader: inout MessageReader
+    ) -> Bool {
+        let partition = page.partitions[Int(location.partition)]
+        if let record = page.records[location.sequence] {
+            guard let message = record.message else { return false }
+            batch.append(
+                time: location.time, offset: location.offset, partition: partition, storedSize: location.payloadSize,
+                key: message.key?.utf8, event: message.event.utf8, user: message.publisher.utf8, payload: message.json)
+            return true
+        }
+        return reader.read(location, in: page) { bytes, slices in
+            guard isShown(bytes, slices) else { return }
+            func part(_ range: Range<Int>) -> UnsafeBufferPointer<UInt8> {
+                UnsafeRawBufferPointer(rebasing: bytes[range]).assumingMemoryBound(to: UInt8.self)
+            }
+            func append(_ json: UnsafeBufferPointer<UInt8>) {
+                batch.append(
+                    time: location.time, offset: location.offset, partition: partition,
+                    storedSize: location.payloadSize, key: slices.key.map(part), event: part(slices.event),
+                    user: part(slices.publisher), payload: json)
+            }
+            guard slices.contentType != .json else { return append(part(slices.payload)) }
+            slices.contentType.json(of: Array(part(slices.payload))).withUnsafeBufferPointer(append)
+        }
+    }
+
+    /// Whether the viewer may see a message. Deleted table rows are hidden from everyone.
+    private func isShown(_ bytes: UnsafeRawBufferPointer, _ slices: MessageSlices) -> Bool {
+        guard let range = slices.row else { return true }
+        if bytes[slices.payload].elementsEqual("null".utf8) { return false }
+        guard let viewer else { return true }
+        var reader = ByteReader(Array(bytes[range])[...])
+        // If the row's list of readers cannot be decoded, hide the row. This does not affect users who may read all
+        // rows: for them, `viewer` is nil.
+        guard let row = try? RowVersion.decode(from: &reader) else { return false }
+        return row.readers?.include(viewer) ?? true
+    }
+
+    private func hidesRows(_ page: SurveyPage) -> Bool { page.isRestricted && viewer != nil }
+
+    private func start(ofLast count: Int) throws(QueryStop) -> Cursor {
+        try source.start(ofLast: count, definition.name, generation: definition.generation, guardian)
+    }
+
+    private func survey(
+        _ cursor: Cursor, through: UInt64, from: WallTime? = nil, until: WallTime? = nil, limit: Int
+    ) throws(QueryStop) -> SurveyPage {
+        let page = try source.survey(
+            SurveyRead(
+                topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
+                until: until, limit: limit), guardian)
+        // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
+        // reveal their number, so report 0.
+        guardian.figures.sources[number].total = hidesRows(page) ? 0 : UInt64(page.total)
+        return page
+    }
+
+    // MARK: Live
+
+    /// Records that a live query has read all messages that it currently sees.
+    func finishPass() throws(QueryStop) {
+        while true {
+            let page = try survey(reached, through: through, limit: 65_536)
+            reached = page.cursor
+            if page.isAtEnd { return }
+        }
+    }
+
+    /// Whether there are messages up to `sequence` that the query has not read.
+    func hasNewMessages(through sequence: UInt64) throws(QueryStop) -> Bool {
+        try !survey(reached, through: sequence, limit: 1).locations.isEmpty
+    }
+
+    /// Starts the next execution of the statement. An incremental query reads only new messages.
+    func startPass(through sequence: UInt64, isIncremental: Bool) {
+        (base, through) = (isIncremental ? reached : Cursor(), sequence)
+    }
+}

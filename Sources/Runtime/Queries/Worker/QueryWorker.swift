@@ -1,0 +1,86 @@
+import Broker
+import CNanomsg
+import CSQLite
+import Glibc
+
+/// The program of a worker: a child process of a node that runs one query in SQLite.
+///
+/// A worker has one thread. It can reach nothing but the node, through the socket that is its standard input.
+package enum QueryWorker {
+    /// The command line argument that makes the `roost` program a worker.
+    package static let argument = "query-worker"
+
+    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement.
+    ///
+    /// For some statements, the depth of SQLite's recursion grows with the length of the text. For example, `VALUES`
+    /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
+    /// system allocates only the pages that are used.
+    private static let stackSize = SQLStatement.limit * 1_024
+    /// The system lets a worker use this many times the memory limit of a query. The margin is for memory that
+    /// ``WorkerMemory`` does not count, such as parsed messages and gaps in the heap.
+    private static let memoryMargin = 4
+
+    /// Runs the query that the node sends. Call it on the main thread, before any other thread starts.
+    package static func main() -> Never {
+        roost_worker_end_with_parent()
+        roost_name_thread("roost-query")
+        // A terminal and systemd send these signals to the node's children too. The node decides when a query ends.
+        for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) }
+        let node = NodeConnection()
+        let assignment = node.receive(WorkerAssignment.init(decoding:))
+        let progress = QueryProgress(assignment, node: node)
+        let memory = WorkerMemory.install(node)
+        confine(assignment.settings)
+        do throws(QueryStop) {
+            let plan = try QueryPlan(assignment, node: node, progress: progress, memory: memory)
+            node.send(.prepared(ResultShape(columns: plan.columns, isIncremental: plan.isIncremental)))
+            while true {
+                while try plan.cursor.step() { progress.append(try plan.row()) }
+                plan.finishPass()
+                progress.finishPass()
+            }
+        } catch {
+            progress.fail(error)
+        }
+        _exit(0)
+    }
+
+    private static func confine(_ settings: QuerySettings) {
+        // SQLite needs two files, which cannot be opened later: the time zone and the source of random numbers.
+        tzset()
+        var random: UInt8 = 0
+        sqlite3_randomness(1, &random)
+        // If the machine runs out of memory, the system should kill a worker rather than the node.
+        let score = open("/proc/self/oom_score_adj", O_WRONLY)
+        if score >= 0 {
+            _ = write(score, "1000", 4)
+            close(score)
+        }
+        roost_worker_limit_memory(stackSize, memoryMargin * settings.memoryPerQuery)
+        roost_worker_filter_system_calls()
+    }
+}
+
+/// A worker's connection to its node. If the connection fails, the worker exits.
+struct NodeConnection {
+    private let socket = WorkerSocket(descriptor: STDIN_FILENO, frameLimit: .max)
+
+    func send(_ message: WorkerMessage) {
+        do { try socket.send(message.encoded) { true } } catch { _exit(1) }
+    }
+
+    func receive<Answer>(_ decode: ([UInt8]) throws -> Answer) -> Answer {
+        do { return try decode(socket.receive { true }) } catch { _exit(1) }
+    }
+
+    func read(_ request: BatchRequest) -> MessageBatch {
+        send(.read(request))
+        return receive(MessageBatch.init(decoding:))
+    }
+
+    /// Returns false if the query may not use this many more bytes of memory.
+    func reserve(_ bytes: Int) -> Bool {
+        send(.reserve(bytes))
+        return receive { $0 == [1] }
+    }
+}

@@ -1,0 +1,72 @@
+import Broker
+import CSQLite
+import Glibc
+
+/// The child process that runs one query. It is killed when this object is released, and when the node dies.
+///
+/// The system also kills the process when the thread that started it ends, so start it only on ``QueryThreads``.
+final class WorkerProcess {
+    let socket: WorkerSocket
+    /// Nil after the process has been reaped, because the system can then give its id to another process.
+    private var id: pid_t?
+
+    /// How long a system call waits for the worker, so that the node can check whether the query must stop: 50 ms.
+    private static let timeout = timeval(tv_sec: 0, tv_usec: 50_000)
+    /// The only variables that a worker inherits. Others can contain secrets.
+    private static let inheritedVariables = ["LD_LIBRARY_PATH", "TZ", "TZDIR"]
+
+    /// - Parameter frameLimit: the size of the largest frame to accept from the worker, in bytes.
+    init(frameLimit: Int) throws(QueryStop) {
+        var ends: [CInt] = [-1, -1]
+        guard socketpair(AF_UNIX, CInt(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &ends) == 0 else {
+            throw Self.failure(errno)
+        }
+        defer { close(ends[1]) }
+        var timeout = Self.timeout
+        for option in [SO_RCVTIMEO, SO_SNDTIMEO] {
+            setsockopt(ends[0], SOL_SOCKET, option, &timeout, socklen_t(MemoryLayout<timeval>.size))
+        }
+        // The node's own parent may have left SIGCHLD ignored. The system would then reap workers by itself, and
+        // `stop` could kill an unrelated process with the same id.
+        signal(SIGCHLD, SIG_DFL)
+        let variables = Self.inheritedVariables.compactMap { name in
+            getenv(name).map { "\(name)=\(String(cString: $0))" }
+        }
+        let arguments = Self.cStrings(["roost", QueryWorker.argument])
+        let environment = Self.cStrings(variables + ["SWIFT_BACKTRACE=enable=no"])
+        defer { for text in arguments + environment { free(text) } }
+        var id: pid_t = 0
+        let code = roost_worker_spawn(&id, ends[1], arguments, environment)
+        guard code == 0 else {
+            close(ends[0])
+            throw Self.failure(code)
+        }
+        self.id = id
+        socket = WorkerSocket(descriptor: ends[0], frameLimit: frameLimit)
+    }
+
+    deinit {
+        stop()
+        close(socket.descriptor)
+    }
+
+    /// Kills the process if it still runs, and waits for its end. Returns how it ended, such as "signal 11".
+    @discardableResult
+    func stop() -> String {
+        guard let id else { return "already ended" }
+        self.id = nil
+        kill(id, SIGKILL)
+        var status: CInt = 0
+        while waitpid(id, &status, 0) < 0, errno == EINTR {}
+        return status & 0x7F == 0 ? "exit status \(status >> 8 & 0xFF)" : "signal \(status & 0x7F)"
+    }
+
+    /// Copies texts into a list that ends with nil. The caller must free the copies.
+    private static func cStrings(_ texts: [String]) -> [UnsafeMutablePointer<CChar>?] {
+        texts.map { strdup($0) } + [nil]
+    }
+
+    private static func failure(_ code: CInt) -> QueryStop {
+        .refusal(.unavailable("this node cannot start a process for the query: \(String(cString: strerror(code)))"))
+    }
+}
