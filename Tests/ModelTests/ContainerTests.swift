@@ -3,11 +3,11 @@ import Testing
 
 @Suite("The compact containers")
 struct ContainerTests {
-    @Test("a compact dictionary behaves like a standard one", arguments: [3, 30, 300])
+    @Test("a compact dictionary behaves like a standard one", arguments: [3, 30, 300, 3_000])
     func dictionary(keyCount: Int) {
         var random = RandomSource(seed: 1)
         var (compact, standard) = (CompactDictionary<Int, Int>(), [Int: Int]())
-        for step in 0..<2_000 {
+        for step in 0..<10_000 {
             let key = Int.random(in: 0..<keyCount, using: &random)
             switch random.next() % 5 {
             case 0: (compact[key], standard[key]) = (step, step)
@@ -27,6 +27,36 @@ struct ContainerTests {
         #expect(reordered == compact)
         reordered[0] = -1
         #expect(reordered != compact)
+    }
+
+    @Test("a paged array keeps its elements while it grows and shrinks over several pages")
+    func pagedArray() {
+        var random = RandomSource(seed: 1)
+        var (paged, standard) = (PagedArray<Int>(), Array(0..<1_300))
+        for element in standard { paged.append(element) }
+        let copy = paged
+        while !standard.isEmpty {
+            let index = Int.random(in: standard.indices, using: &random)
+            standard.swapAt(index, standard.count - 1)
+            #expect(paged.swapRemove(at: index) == standard.removeLast())
+            #expect(paged.elementsEqual(standard))
+        }
+        #expect(copy.elementsEqual(0..<1_300))
+    }
+
+    @Test("a hash index finds its elements after removals, even if their hashes collide", arguments: [1, 7, 1_000])
+    func hashIndex(hashCount: Int) {
+        var random = RandomSource(seed: 1)
+        // These hashes belong at the end of the table, so searches continue at its start.
+        let hashes = (0..<200).map { _ in UInt32.max - UInt32(Int.random(in: 0..<hashCount, using: &random)) }
+        var (index, present) = (HashIndex(), Set(hashes.indices))
+        for position in hashes.indices { index.insert(position, hash: hashes[position]) }
+        for removed in hashes.indices.shuffled(using: &random) {
+            index.remove(removed, hash: hashes[removed])
+            present.remove(removed)
+            let found = hashes.indices.compactMap { wanted in index.position(hash: hashes[wanted]) { $0 == wanted } }
+            #expect(found == present.sorted() && index.count == present.count)
+        }
     }
 
     @Test("a change to a boxed value does not affect its copies")

@@ -21,7 +21,7 @@ struct RegistryCountTests {
             if step == 60 { registry.merge(.begun) }
             #expect(registry.liveCount == registry.liveTopics.count)
             #expect(registry.publicCount == registry.liveTopics.count { !$0.name.isSystem })
-            #expect(registry.deletedCount == registry.entries.values.count { $0.generations.isEmpty })
+            #expect(registry.deletedCount == registry.entries.count { $0.generations.isEmpty })
         }
     }
 }

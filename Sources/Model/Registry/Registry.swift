@@ -3,7 +3,7 @@
 /// The result of merging records does not depend on their order, so all nodes end up with the same registry.
 package struct Registry: Equatable, Sendable {
     /// The topics by name. Deleted topics are included too, unless their names have been purged.
-    package private(set) var entries = CompactDictionary<TopicName, TopicEntry>()
+    package private(set) var entries = TopicEntries()
     /// The deleted topics whose names were replaced by fingerprints; nil if the registry has never been purged.
     private var forgotten: ForgottenNames?
     /// All known members that were not removed, with the name from their newest record.
@@ -64,7 +64,11 @@ package struct Registry: Equatable, Sendable {
 
     /// Saves memory by letting several registries share one object: if this registry has its own copy of `definition`,
     /// it releases the copy and keeps `definition` instead.
-    package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
+    package mutating func share(_ definition: TopicDefinition) {
+        guard var entry = entries[definition.name] else { return }
+        entry.share(definition)
+        entries.update(with: entry)
+    }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
         guard departed[member.node] == nil else { return }
@@ -121,7 +125,7 @@ package struct Registry: Equatable, Sendable {
     }
 
     /// All entries, sorted by topic name.
-    package var sortedEntries: [TopicEntry] { entries.sorted { $0.key < $1.key }.map(\.value) }
+    package var sortedEntries: [TopicEntry] { entries.sorted { $0.name < $1.name } }
 
     private mutating func transition(of name: TopicName, _ change: (inout TopicEntry) -> Void) -> TopicTransition? {
         let known = entries[name]
@@ -130,10 +134,10 @@ package struct Registry: Equatable, Sendable {
         if let known { count(known, -1) }
         change(&entry)
         if forgotten != nil, entry.isDeleted {
-            entries[name] = nil
+            entries.remove(name)
             forgotten!.forget(name, ended: entry.ended)
         } else {
-            entries[name] = entry
+            entries.update(with: entry)
             count(entry, 1)
             if known == nil { forgotten?.learn(name) }
         }
@@ -208,14 +212,13 @@ extension Registry {
     private mutating func beginPurge() {
         guard forgotten == nil else { return }
         var names = ForgottenNames()
-        // Build a new dictionary, because removing entries from the old one would not free their memory.
-        var kept = CompactDictionary<TopicName, TopicEntry>()
-        for entry in entries.values {
+        var kept = TopicEntries()
+        for entry in entries {
             if entry.isDeleted {
                 names.forget(entry.name, ended: entry.ended)
             } else {
                 names.learn(entry.name)
-                kept[entry.name] = entry
+                kept.update(with: entry)
             }
         }
         forgotten = names

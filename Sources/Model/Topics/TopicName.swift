@@ -55,6 +55,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     package var description: String { text }
 
+    /// A precomputed hash for a ``HashIndex``. Equal names have equal hashes, but only within one process.
+    package var shortHash: UInt32 { normalForm.hash }
+
     package static func == (left: TopicName, right: TopicName) -> Bool {
         left.normalForm.hash == right.normalForm.hash && left.text == right.text
     }

@@ -350,7 +350,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         // Do not use `liveTopics`: it sorts all topics, which can block the control plane for seconds.
         let candidates: [TopicDefinition] =
             names.count == filters.count
-            ? names.compactMap { registry.topic($0) } : registry.entries.compactMap { $0.value.live }
+            ? names.compactMap { registry.topic($0) } : registry.entries.compactMap(\.live)
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }
         guard !topics.isEmpty else { return [] }
         return shared.read { sequencer in

@@ -21,7 +21,7 @@ struct PurgeTests {
 
     private func check(_ log: Log) {
         var log = log
-        #expect(log.registry.entries.keys.map(\.text) == ["kept"])
+        #expect(log.registry.entries.map(\.name.text) == ["kept"])
         #expect(log.registry.forgottenCount == 1 && log.registry.ended(.news) == 1)
         #expect(log.statistics(of: .news, generation: 1, at: .at(0)).messages == 0)
     }

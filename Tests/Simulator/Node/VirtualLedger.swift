@@ -54,7 +54,7 @@ final class VirtualLedger: ReplicaLedger {
 
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         let filters = FilterTree(filters)
-        return sequencer.registry.entries.keys.sorted().compactMap { name in
+        return sequencer.registry.entries.map(\.name).sorted().compactMap { name in
             guard let topic = sequencer.registry.topic(name), topic.durability == .memory,
                 filters.hasMatch(for: name)
             else { return nil }

@@ -56,7 +56,7 @@ extension Log {
     /// Drops the messages that exceed a retention limit or whose time to live has passed.
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
-        for entry in registry.entries.values {
+        for entry in registry.entries {
             if let definition = entry.live { enforceRetention(of: definition, at: now) }
         }
         for key in topics.compactMap({ $0.value.needsMaintenance ? $0.key : nil }) {

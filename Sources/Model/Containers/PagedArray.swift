@@ -1,0 +1,48 @@
+/// An array that stores its elements in pages of a fixed size. Use it for arrays with one element per topic.
+///
+/// A standard array grows by moving its elements to a buffer of twice the size. The allocator often keeps the old
+/// buffers, which together are as large as the array itself. A paged array never moves a full page.
+@usableFromInline
+package struct PagedArray<Element>: RandomAccessCollection, MutableCollection {
+    @inlinable static var pageSize: Int { 512 }
+
+    /// No page is empty, and all pages except the last one are full.
+    @usableFromInline var pages: [[Element]]
+    @usableFromInline var storedCount: Int
+
+    @inlinable package init() {
+        pages = []
+        storedCount = 0
+    }
+
+    @inlinable package var startIndex: Int { 0 }
+    @inlinable package var endIndex: Int { storedCount }
+
+    @inlinable package subscript(index: Int) -> Element {
+        @inline(__always) get { pages[index / Self.pageSize][index % Self.pageSize] }
+        @inline(__always) _modify { yield &pages[index / Self.pageSize][index % Self.pageSize] }
+    }
+
+    @inlinable package mutating func append(_ element: Element) {
+        let page = storedCount / Self.pageSize
+        if page == pages.count {
+            pages.append([])
+            // The first page grows gradually, so that a short array stays small.
+            if page > 0 { pages[page].reserveCapacity(Self.pageSize) }
+        }
+        pages[page].append(element)
+        storedCount += 1
+    }
+
+    /// Removes and returns an element, and moves the last element into its place.
+    @inlinable @discardableResult
+    package mutating func swapRemove(at index: Int) -> Element {
+        var element = pages[pages.count - 1].removeLast()
+        storedCount -= 1
+        if storedCount.isMultiple(of: Self.pageSize) { pages.removeLast() }
+        if index != storedCount { swap(&element, &self[index]) }
+        return element
+    }
+}
+
+extension PagedArray: Sendable where Element: Sendable {}
