@@ -6,13 +6,14 @@ import Model
 struct TopicNames {
     static let pieceLimit = 512
 
-    /// The names in order, split into non-empty arrays.
-    private var pieces: [[TopicName]] = []
+    /// The topics in the order of their names, split into non-empty arrays. A reference to a shared definition takes a
+    /// third of the memory of a name.
+    private var pieces: [[TopicDefinition]] = []
 
-    mutating func insert(_ name: TopicName) {
-        guard !pieces.isEmpty else { return pieces.append([name]) }
-        let piece = min(Self.position(in: pieces) { $0.last! < name }, pieces.count - 1)
-        pieces[piece].insert(name, at: Self.position(in: pieces[piece]) { $0 < name })
+    mutating func insert(_ topic: TopicDefinition) {
+        guard !pieces.isEmpty else { return pieces.append([topic]) }
+        let piece = min(Self.position(in: pieces) { $0.last!.name < topic.name }, pieces.count - 1)
+        pieces[piece].insert(topic, at: Self.position(in: pieces[piece]) { $0.name < topic.name })
         guard pieces[piece].count > Self.pieceLimit else { return }
         let half = pieces[piece].count / 2
         pieces.insert(Array(pieces[piece][half...]), at: piece + 1)
@@ -21,22 +22,31 @@ struct TopicNames {
     }
 
     mutating func remove(_ name: TopicName) {
-        let piece = Self.position(in: pieces) { $0.last! < name }
-        guard piece < pieces.count else { return }
-        let index = Self.position(in: pieces[piece]) { $0 < name }
-        guard pieces[piece][index] == name else { return }
+        guard let (piece, index) = location(of: name) else { return }
         pieces[piece].remove(at: index)
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
 
+    /// Stores the new definition of a topic, so that the old one can be freed.
+    mutating func replace(_ topic: TopicDefinition) {
+        if let (piece, index) = location(of: topic.name) { pieces[piece][index] = topic }
+    }
+
+    private func location(of name: TopicName) -> (piece: Int, index: Int)? {
+        let piece = Self.position(in: pieces) { $0.last!.name < name }
+        guard piece < pieces.count else { return nil }
+        let index = Self.position(in: pieces[piece]) { $0.name < name }
+        return pieces[piece][index].name == name ? (piece, index) : nil
+    }
+
     /// Calls `body` with each name from `first` on, in order, until it returns false.
     func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
-        var piece = Self.position(in: pieces) { $0.last!.text.precedes(first) }
+        var piece = Self.position(in: pieces) { $0.last!.name.text.precedes(first) }
         guard piece < pieces.count else { return }
-        var index = Self.position(in: pieces[piece]) { $0.text.precedes(first) }
+        var index = Self.position(in: pieces[piece]) { $0.name.text.precedes(first) }
         while piece < pieces.count {
-            for name in pieces[piece][index...] {
-                guard body(name) else { return }
+            for topic in pieces[piece][index...] {
+                guard body(topic.name) else { return }
             }
             (piece, index) = (piece + 1, 0)
         }

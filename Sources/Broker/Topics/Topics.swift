@@ -10,7 +10,8 @@ package struct TopicIndex: Hashable, Comparable {
 /// The topics that one event loop knows, and how far it has delivered their messages.
 package struct Topics {
     private var states: [TopicState?] = []
-    private var indexes = CompactDictionary<TopicName, TopicIndex>()
+    /// Finds a topic in `states` by its name.
+    private var indexes = HashIndex()
     /// The names of the topics, in order.
     private(set) var names = TopicNames()
     /// The number of topics that each user owns.
@@ -34,7 +35,9 @@ package struct Topics {
 
     var count: Int { indexes.count }
 
-    package func index(of name: TopicName) -> TopicIndex? { indexes[name] }
+    package func index(of name: TopicName) -> TopicIndex? {
+        indexes.position(hash: name.shortHash) { states[$0]?.name == name }.map { TopicIndex(rawValue: $0) }
+    }
 
     /// Returns a topic, which must exist.
     subscript(topic: TopicIndex) -> TopicState {
@@ -47,7 +50,7 @@ package struct Topics {
         _read { yield states[topic.rawValue] }
     }
 
-    subscript(name: TopicName) -> TopicState? { indexes[name].flatMap { states[$0.rawValue] } }
+    subscript(name: TopicName) -> TopicState? { index(of: name).flatMap { states[$0.rawValue] } }
 
     /// The number of subscribed connections for each topic. Topics without subscribers are left out.
     package var followerCounts: [TopicName: UInt64] {
@@ -67,8 +70,8 @@ package struct Topics {
     /// Adds a topic. Its messages up to `heads` count as already delivered.
     @discardableResult
     package mutating func insert(_ definition: TopicDefinition, heads: Cursor) -> TopicIndex {
-        precondition(indexes[definition.name] == nil, "a topic is added once")
-        names.insert(definition.name)
+        precondition(index(of: definition.name) == nil, "a topic is added once")
+        names.insert(definition)
         addToCount(of: definition.owner, 1)
         let state = TopicState(definition, heads: heads, lastSequence: deliveredThrough)
         let topic: TopicIndex
@@ -79,7 +82,7 @@ package struct Topics {
             topic = TopicIndex(rawValue: states.count)
             states.append(state)
         }
-        indexes[definition.name] = topic
+        indexes.insert(topic.rawValue, hash: definition.name.shortHash)
         return topic
     }
 
@@ -87,7 +90,7 @@ package struct Topics {
         guard let name = states[topic.rawValue]?.name else { return }
         addToCount(of: self[topic].definition.owner, -1)
         states[topic.rawValue] = nil
-        indexes[name] = nil
+        indexes.remove(topic.rawValue, hash: name.shortHash)
         followed.remove(topic)
         names.remove(name)
         freeIndexes.append(topic)
@@ -98,6 +101,7 @@ package struct Topics {
         addToCount(of: self[topic].definition.owner, -1)
         addToCount(of: definition.owner, 1)
         self[topic].definition = definition
+        names.replace(definition)
     }
 
     private mutating func addToCount(of owner: String, _ difference: Int) {
