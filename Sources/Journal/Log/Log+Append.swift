@@ -140,23 +140,25 @@ extension Log {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         // Deleting a topic drops its index, so a topic with an index still exists. The registry needs to be checked
         // only if there is no index.
-        if let topic = topics.index(forKey: key) {
+        if let topic = topics.position(of: key) {
             let isNew = topics[valueAt: topic].append(
                 message, of: record, sequence: sequence, segment: number, position: position, size: size,
                 holeAfter: holeAfter)
             if isNew { segments[number].liveBytes += size }
         } else if registry.ended(message.topic) < message.generation {
-            topics[key] = emptyIndex
-            index(
-                message, of: record, sequence: sequence, in: number, position: position, size: size,
+            var topic = topics.empty
+            let isNew = topic.append(
+                message, of: record, sequence: sequence, segment: number, position: position, size: size,
                 holeAfter: holeAfter)
+            if isNew { segments[number].liveBytes += size }
+            topics[key] = topic
         }
     }
 
     private mutating func keepInMemory(_ sequenced: Sequenced) {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        guard let index = topics.index(forKey: key) else {
+        guard let index = topics.position(of: key) else {
             // The topic has no index. Either this is its first message, or the topic was deleted.
             guard registry.ended(message.topic) < message.generation else { return }
             let ring = RecordBuffer(owner: registry.topic(message.topic)?.owner ?? "")

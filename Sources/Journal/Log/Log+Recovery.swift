@@ -94,12 +94,10 @@ struct Recovery {
             log.compaction.adopt(checkpoint: name, through: checkpoint.lastSequence)
             durable = checkpoint.durable
             for (origin, time) in checkpoint.lastTimes { log.epochs.observe(origin, at: time) }
-            let emptyIndex = log.emptyIndex
             for head in checkpoint.heads {
-                log.topics[
-                    TopicGeneration(name: head.topic, generation: head.partition.generation),
-                    default: emptyIndex
-                ].restore(
+                let key = TopicGeneration(name: head.topic, generation: head.partition.generation)
+                if log.topics[key] == nil { log.topics[key] = log.topics.empty }
+                log.topics[key]?.restore(
                     PartitionIndex(
                         partition: head.partition, head: head.offset, droppedThrough: head.droppedThrough,
                         lastTime: head.time))
@@ -180,6 +178,7 @@ struct Recovery {
         for key in Array(log.topics.keys) where log.registry.ended(key.name) >= key.generation {
             log.dropEnded(key.name)
         }
+        log.topics.shrinkAll()
         log.appendedThrough = max(log.appendedThrough, readThrough)
         log.syncProgress.advance(to: log.segments.end, through: log.appendedThrough)
         log.cache = RecordCache(after: log.appendedThrough)

@@ -10,11 +10,8 @@ package struct Log: Sendable {
     package let settings: LogSettings
     package let storage: any Storage
     var segments = Segments()
-    var topics = CompactDictionary<TopicGeneration, MessageIndex>()
+    var topics: MessageIndexes
     var cache = RecordCache()
-    /// The empty index that every disk topic starts with. To save memory, all topics share it until their first change
-    /// (copy on write).
-    var emptyIndex: MessageIndex
     /// Tells where in the log to start reading to find the recent message ids, so that a restart does not have to read
     /// the whole log.
     var recentIDs = MessageIDTimeIndex()
@@ -42,11 +39,11 @@ package struct Log: Sendable {
         self.settings = settings
         ringUsage = RingUsage(limit: settings.ringsBytes)
         reserve = DiskReserve(size: settings.reserveBytes)
-        emptyIndex = MessageIndex(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))
+        topics = MessageIndexes(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))
     }
 
     /// How duplicates of a message are recognized.
-    var deduplication: MessageIndex.Deduplication { emptyIndex.deduplication }
+    var deduplication: MessageIndex.Deduplication { topics.empty.deduplication }
 
     /// Every record up to this local sequence number survives a power failure.
     package var durableThrough: UInt64 { syncProgress.through }

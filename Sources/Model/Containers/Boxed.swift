@@ -24,6 +24,9 @@ package struct Boxed<Value> {
             yield &storage.value
         }
     }
+
+    /// Whether both are copies of one value, and neither has been changed since.
+    @inlinable package func sharesStorage(with other: Boxed) -> Bool { storage === other.storage }
 }
 
 // This is thread-safe, because the storage is never changed while it is shared.

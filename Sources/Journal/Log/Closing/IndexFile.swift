@@ -122,13 +122,12 @@ extension Recovery {
         var parts = try IndexFile.Parts(in: log.storage)
         guard var head = try parts.next() else { return nil }
         var restored = log
-        restored.topics = CompactDictionary()
         do {
             guard try head.ordinal() == log.compaction.checkpointed, log.compaction.checkpoint != nil else {
                 return nil
             }
             let secret = SipHash.Key(low: try head.u64(), high: try head.u64())
-            restored.emptyIndex = MessageIndex(deduplication: .init(window: log.deduplication.window, secret: secret))
+            restored.topics = MessageIndexes(deduplication: .init(window: log.deduplication.window, secret: secret))
             restored.recentIDs = try MessageIDTimeIndex(from: &head)
             for _ in 0..<(try head.count(upTo: head.remaining)) {
                 let number = UInt32(try head.count(upTo: Int(Int32.max)))
@@ -140,7 +139,7 @@ extension Recovery {
                 guard var part = try parts.next() else { return nil }
                 let name = try part.topicName()
                 let key = TopicGeneration(name: name, generation: try part.generation())
-                restored.topics[key] = try MessageIndex(from: &part, empty: restored.emptyIndex)
+                restored.topics[key] = try MessageIndex(from: &part, empty: restored.topics.empty)
             }
         } catch let error as StorageError {
             throw error

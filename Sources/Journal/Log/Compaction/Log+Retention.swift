@@ -24,15 +24,14 @@ extension Log {
 
     private mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
         let retention = definition.settings.retention
-        guard retention != .unlimited, definition.kind == .stream,
-            let index = topics.index(forKey: TopicGeneration(name: definition.name, generation: definition.generation))
-        else { return }
+        guard retention != .unlimited, definition.kind == .stream else { return }
+        let key = TopicGeneration(name: definition.name, generation: definition.generation)
         var dropped: [Entry] = []
         let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
-        if definition.durability == .memory, topics[valueAt: index].ring != nil {
+        if definition.durability == .memory, let index = topics.position(of: key), topics[valueAt: index].ring != nil {
             return shortenRing(at: index, to: retention, oldest: oldest)
         }
-        topics[valueAt: index].dropOldest(into: &dropped) { topic, entry in
+        topics[key]?.dropOldest(into: &dropped) { topic, entry in
             UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
                 || entry.time.wall.milliseconds < oldest
         }
@@ -59,7 +58,7 @@ extension Log {
         for entry in registry.entries {
             if let definition = entry.live { enforceRetention(of: definition, at: now) }
         }
-        for key in topics.compactMap({ $0.value.needsMaintenance ? $0.key : nil }) {
+        for key in topics.needingMaintenance {
             let expired = topics[key]!.expire(at: now)
             for entry in expired where entry.segment > 0 && !entry.flags.contains(.damaged) {
                 segments.subtractLiveBytes(Int(entry.size), from: entry.segment)

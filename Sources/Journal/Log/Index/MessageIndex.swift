@@ -10,7 +10,7 @@ struct MessageIndex: Sendable {
     private var extras: Boxed<Extras>
 
     /// Rarely used fields. To save memory, topics start out sharing one `Extras` value, which comes from
-    /// ``Log/emptyIndex``. A topic gets its own copy when it first changes one of the fields.
+    /// ``MessageIndexes/empty``. A topic gets its own copy when it first changes one of the fields.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
@@ -46,6 +46,22 @@ struct MessageIndex: Sendable {
 
     init(deduplication: Deduplication, ring: RecordBuffer? = nil) {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
+    }
+
+    /// Creates the index that results from adding one message to `empty`. The message has no id and no time to live.
+    init(only entry: Entry, in partition: Partition, empty: MessageIndex) {
+        self = empty
+        var index = PartitionIndex(partition: partition)
+        _ = index.append(entry, holeAfter: nil)
+        partitions.append(index)
+        count = 1
+        bytes = UInt64(entry.payloadSize)
+    }
+
+    /// The inverse of ``init(only:in:empty:)``. Returns nil if the index knows anything besides one message.
+    func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
+        guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
+        return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
     }
 
     /// Appends a message to the ring buffer and drops the oldest messages while the buffer is over its limit. Returns

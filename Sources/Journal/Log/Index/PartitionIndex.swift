@@ -28,6 +28,13 @@ struct PartitionIndex: Sendable {
     var count: Int { storage.count }
     var isEmpty: Bool { count == 0 }
 
+    /// The partition's entry, if appending it to a new index gives exactly this index; nil otherwise.
+    var onlyEntry: Entry? {
+        guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
+        let entry = storage[0]
+        return head == entry.offset && lastTime == entry.time && lastSequence == entry.sequence ? entry : nil
+    }
+
     subscript(index: Int) -> Entry {
         get { storage[index] }
         set { storage[index] = newValue }

@@ -30,7 +30,7 @@ extension Log {
         enforceRetention(on: key, at: now)
         // Work on a local copy of the topic's index. If the read finds damaged messages, they are marked in the copy at
         // the end, and the copy is written back.
-        var topic = topics[key] ?? emptyIndex
+        var topic = topics[key] ?? topics.empty
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
         var reader = RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads)

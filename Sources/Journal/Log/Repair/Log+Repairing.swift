@@ -252,7 +252,7 @@ extension Log {
         for (key, partitions) in restored.sorted(by: {
             ($0.key.name, $0.key.generation) < ($1.key.name, $1.key.generation)
         }) {
-            if topics[key] == nil { topics[key] = emptyIndex }
+            if topics[key] == nil { topics[key] = topics.empty }
             for (_, found) in partitions.sorted(by: { $0.key.origin < $1.key.origin }) {
                 let sizes = topics[key]!.restore(found.sorted { $0.entry.offset < $1.entry.offset })
                 segments[number].liveBytes += sizes.reduce(0, +)

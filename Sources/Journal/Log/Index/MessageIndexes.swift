@@ -1,0 +1,115 @@
+import Model
+
+/// The message indexes of all topics, in no particular order.
+///
+/// A node can have a great number of topics that never got a second message. The index of such a topic is stored as a
+/// ``SingleMessage``, which takes a quarter of the memory. Callers always see a ``MessageIndex``.
+struct MessageIndexes: Sequence, Sendable {
+    /// The index that every disk topic starts with. To save memory, all topics share it until their first change (copy
+    /// on write).
+    let empty: MessageIndex
+    // No topic is in both dictionaries.
+    private var singles = CompactDictionary<TopicGeneration, SingleMessage>()
+    private var full = CompactDictionary<TopicGeneration, MessageIndex>()
+
+    init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
+
+    var keys: [TopicGeneration] { full.keys + singles.keys }
+    var values: some Sequence<MessageIndex> { lazy.map(\.value) }
+
+    /// The topics in which compaction has work to do. A single message never needs such work.
+    var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
+
+    func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
+        var (fullOnes, singleOnes) = (full.makeIterator(), singles.makeIterator())
+        return AnyIterator {
+            fullOnes.next() ?? singleOnes.next().map { (key: $0.key, value: expanded($0.value, of: $0.key)) }
+        }
+    }
+
+    subscript(key: TopicGeneration) -> MessageIndex? {
+        get { full[key] ?? singles[key].map { expanded($0, of: key) } }
+        _modify {
+            if full.index(forKey: key) != nil {
+                defer { shrink(key) }
+                yield &full[key]
+            } else {
+                var index = singles[key].map { expanded($0, of: key) }
+                defer {
+                    let single = index.flatMap { SingleMessage($0, empty: empty) }
+                    singles[key] = single
+                    if single == nil { full[key] = index }
+                }
+                yield &index
+            }
+        }
+    }
+
+    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. The position is valid
+    /// until any other change.
+    ///
+    /// The index takes its full size afterwards, so call this method only for a topic that is likely to grow.
+    mutating func position(of key: TopicGeneration) -> Int? {
+        if let position = full.index(forKey: key) { return position }
+        guard let single = singles.removeValue(forKey: key) else { return nil }
+        full[key] = expanded(single, of: key)
+        return full.index(forKey: key)
+    }
+
+    subscript(valueAt position: Int) -> MessageIndex {
+        @inline(__always) get { full[valueAt: position] }
+        @inline(__always) _modify { yield &full[valueAt: position] }
+    }
+
+    mutating func removeValue(forKey key: TopicGeneration) -> MessageIndex? {
+        full.removeValue(forKey: key) ?? singles.removeValue(forKey: key).map { expanded($0, of: key) }
+    }
+
+    /// Stores every index in its smallest form.
+    mutating func shrinkAll() {
+        for key in full.keys { shrink(key) }
+    }
+
+    private mutating func shrink(_ key: TopicGeneration) {
+        guard let single = full[key].flatMap({ SingleMessage($0, empty: empty) }) else { return }
+        full[key] = nil
+        singles[key] = single
+    }
+
+    private func expanded(_ single: SingleMessage, of key: TopicGeneration) -> MessageIndex {
+        MessageIndex(only: single.entry, in: Partition(origin: single.origin, generation: key.generation), empty: empty)
+    }
+}
+
+/// The index of a topic that has only ever had one message. The message has no id, no time to live and no flags.
+private struct SingleMessage: Sendable {
+    let origin: Origin
+    private let sequence: UInt64
+    private let time: HybridTime
+    private let segment: UInt32
+    private let position: UInt32
+    private let payloadSize: UInt32
+    /// The size of the frame without the payload.
+    private let overhead: UInt16
+
+    /// Returns nil if `index` holds any information that this type cannot store.
+    init?(_ index: MessageIndex, empty: MessageIndex) {
+        guard let (entry, partition) = index.onlyMessage(addedTo: empty),
+            entry.offset == 1, entry.expiry == .max, entry.flags.isEmpty,
+            let overhead = UInt16(exactly: Int64(entry.size) - Int64(entry.payloadSize))
+        else { return nil }
+        origin = partition.origin
+        sequence = entry.sequence
+        time = entry.time
+        segment = entry.segment
+        position = entry.position
+        payloadSize = entry.payloadSize
+        self.overhead = overhead
+    }
+
+    var entry: Entry {
+        Entry(
+            sequence: sequence, time: time, offset: 1, expiry: .max, segment: segment, position: position,
+            size: payloadSize + UInt32(overhead), payloadSize: payloadSize, flags: [])
+    }
+}
