@@ -53,7 +53,7 @@ let package = Package(
         .systemLibrary(name: "CMalloc"),
 
         // The core modules contain the logic and perform no I/O.
-        .target(name: "Model", dependencies: ["COpenSSL", orderedCollections]),
+        .target(name: "Model", dependencies: ["COpenSSL"]),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
         .target(name: "Journal", dependencies: ["Model", deque, orderedCollections]),

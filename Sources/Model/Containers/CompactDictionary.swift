@@ -1,29 +1,30 @@
-import OrderedCollections
-
 /// A dictionary that stores its entries contiguously. It saves memory in large dictionaries, such as those with one
 /// entry per topic.
 ///
 /// In a standard dictionary, even an empty bucket has room for a key and a value, so the dictionary needs up to 2.7
-/// times the size of its entries. Here a bucket takes only a few bytes. Unlike `OrderedDictionary`, this type does not
-/// keep the order of its entries, so removal takes constant time.
+/// times the size of its entries. Here a bucket takes only 8 bytes. Unlike `OrderedDictionary`, this type does not keep
+/// the order of its entries, so removal takes constant time.
 @usableFromInline
 package struct CompactDictionary<Key: Hashable, Value> {
-    @usableFromInline var storedKeys: OrderedSet<Key>
+    @usableFromInline var storedKeys: PagedArray<Key>
     /// No element is nil. The type is optional so that the subscript can change a value in place.
-    @usableFromInline var storedValues: [Value?]
+    @usableFromInline var storedValues: PagedArray<Value?>
+    @usableFromInline var positions: HashIndex
 
     @inlinable package init() {
-        storedKeys = []
-        storedValues = []
+        storedKeys = PagedArray()
+        storedValues = PagedArray()
+        positions = HashIndex()
     }
 
     @inlinable package var count: Int { storedValues.count }
     @inlinable package var isEmpty: Bool { storedValues.isEmpty }
-    @inlinable package var keys: [Key] { storedKeys.elements }
-    @inlinable package var values: LazyMapSequence<[Value?], Value> { storedValues.lazy.map { $0! } }
+    @inlinable package var keys: [Key] { Array(storedKeys) }
 
     /// The index of an entry. Removing any entry invalidates the index.
-    @inlinable package func index(forKey key: Key) -> Int? { storedKeys.firstIndex(of: key) }
+    @inlinable package func index(forKey key: Key) -> Int? {
+        positions.position(hash: Self.hash(of: key)) { storedKeys[$0] == key }
+    }
 
     @inlinable package subscript(valueAt index: Int) -> Value {
         get { storedValues[index]! }
@@ -52,24 +53,29 @@ package struct CompactDictionary<Key: Hashable, Value> {
     }
 
     @inlinable mutating func append(_ value: Value?, for key: Key) -> Int {
+        positions.insert(count, hash: Self.hash(of: key))
+        storedKeys.append(key)
         storedValues.append(value)
-        return storedKeys.append(key).index
+        return count - 1
     }
 
     /// Removes an entry, and moves the last entry into its place.
     @inlinable @discardableResult
     mutating func remove(at index: Int) -> Value? {
-        storedKeys.swapAt(index, count - 1)
-        storedValues.swapAt(index, count - 1)
-        storedKeys.removeLast()
-        return storedValues.removeLast()
+        let last = count - 1
+        positions.remove(index, hash: Self.hash(of: storedKeys[index]))
+        if index < last { positions.move(from: last, to: index, hash: Self.hash(of: storedKeys[last])) }
+        storedKeys.swapRemove(at: index)
+        return storedValues.swapRemove(at: index)
     }
+
+    @inlinable static func hash(of key: Key) -> UInt32 { UInt32(truncatingIfNeeded: key.hashValue) }
 }
 
 extension CompactDictionary: Sequence {
     // The result type is spelled out. With an opaque type, the compiler would not specialize loops in other modules.
     @inlinable package func makeIterator() -> LazyMapSequence<Range<Int>, (key: Key, value: Value)>.Iterator {
-        storedValues.indices.lazy.map { (key: storedKeys[$0], value: storedValues[$0]!) }.makeIterator()
+        (0..<count).lazy.map { (key: storedKeys[$0], value: storedValues[$0]!) }.makeIterator()
     }
 }
 
