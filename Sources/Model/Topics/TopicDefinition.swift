@@ -14,12 +14,13 @@ package final class TopicDefinition: Equatable, Sendable {
         case memory = 1
     }
 
+    // The small fields are ordered so that they need no padding.
     package let name: TopicName
+    package let kind: Kind
+    package let durability: Durability
     /// Counts the topics that have had this name. The first topic has generation 1. If it is deleted and created again,
     /// the new topic has generation 2.
     package let generation: UInt32
-    package let kind: Kind
-    package let durability: Durability
     private let permission: PermissionMask
     /// nil if the retention is unlimited.
     private let retention: Boxed<Retention>?
