@@ -5,8 +5,8 @@ package struct LogSettings: Sendable {
     /// The size at which a segment is closed. Default 64 MiB, at most 1 GiB.
     package var segmentBytes = 64 << 20
     /// How many bytes of the newest records are cached in memory, so that reads near the end of the log need no disk
-    /// access. Default 32 MiB.
-    package var cacheBytes = 32 << 20
+    /// access. Default 8 MiB.
+    package var cacheBytes = 8 << 20
     /// The maximum number of messages kept for one memory topic. Default 1,000.
     package var ringMessages = 1_000
     /// The maximum number of bytes kept for one memory topic. Default 1 MiB.
