@@ -3,13 +3,13 @@ import Dialects
 import Model
 import NIOCore
 
-/// A client's connection. It is the last handler in its channel's pipeline, and receives live messages through the
-/// ``Hub``. Confined to its loop.
+/// A client's connection. It reads from a ``BareSocket``, or is the last handler of a channel. It receives live messages
+/// through the ``Hub``. Confined to its loop.
 ///
 /// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
 /// sent at the end of the event loop's current iteration (see ``Outbound``). If the queued output exceeds the high
 /// watermark, the connection is *congested*, and the broker stops live deliveries to it.
-class ClientConnection: ChannelInboundHandler {
+class ClientConnection: ChannelInboundHandler, SocketReader {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
@@ -28,7 +28,8 @@ class ClientConnection: ChannelInboundHandler {
     var stage = Stage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
-    private(set) var context: ChannelHandlerContext?
+    /// Nil once the connection has closed.
+    private(set) var transport: Transport?
     private(set) var connection: ConnectionID?
     private(set) var isCongested = false
     /// Whether the client is being moved to another node. If so, the node no longer reads from the client.
@@ -37,7 +38,9 @@ class ClientConnection: ChannelInboundHandler {
     var isConsole = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
+    /// Nil while a ``BareSocket`` holds the permit.
     private var permit: ConnectionPermit?
+    private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
     /// Whether the node is holding back all output, including the upgrade response, until the client's initial
@@ -63,12 +66,18 @@ class ClientConnection: ChannelInboundHandler {
         self.form = loop.index(of: form)
     }
 
+    /// Called for a new connection on a channel, and when the bare socket of an open connection moves to a channel.
     func handlerAdded(context: ChannelHandlerContext) {
-        self.context = context
-        guard let opening else { preconditionFailure("a connection can be added to a pipeline only once") }
-        self.opening = nil
         permit = loop.removePermit(of: context.channel)
-        if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
+        if opening == nil { transport = .channel(context) } else { open(on: .channel(context)) }
+    }
+
+    /// Opens the session.
+    func open(on transport: Transport) {
+        guard let opening else { preconditionFailure("a connection can be opened only once") }
+        self.opening = nil
+        self.transport = transport
+        if !opening.isSecure { outbound = Outbound(descriptor: transport.descriptor) }
         // The upgrade response (`greeting`) must be the first thing that the client receives. `loop.open` calls the
         // closure and then sends a notice to the client, so the response must be queued inside the closure.
         let connection = loop.open(
@@ -100,21 +109,6 @@ class ClientConnection: ChannelInboundHandler {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// The channel's socket; nil if it has none.
-    func descriptor(of context: ChannelHandlerContext) -> CInt? {
-        // Avoid `withUnsafeTransportIfAvailable`. It casts to a constrained protocol type, which is many times slower
-        // than the cast below.
-        guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
-        func descriptor(of core: some NIOTransportAccessibleChannelCore) throws -> CInt? {
-            try core.withUnsafeTransport { $0 as? CInt }
-        }
-        do {
-            return try descriptor(of: core)
-        } catch {
-            return nil  // It has closed already.
-        }
-    }
-
     /// Records why the connection ends, for operators.
     func recordEnd(because reason: String) { if endReason == nil { endReason = reason } }
 
@@ -129,10 +123,21 @@ class ClientConnection: ChannelInboundHandler {
         permit = nil
     }
 
-    func channelInactive(context: ChannelHandlerContext) {
+    func channelInactive(context: ChannelHandlerContext) { disconnected() }
+
+    func socketClosed(wasReset: Bool) {
+        if wasReset { recordEnd(because: "the connection was reset") }
+        disconnected()
+    }
+
+    /// Ends the session after the socket has closed.
+    func disconnected() {
         endPermit()
         stage = .closed
-        self.context = nil
+        transport = nil
+        closeTimer.take()?.cancel()
+        // The final requests can cause a delivery, and the descriptor may already belong to another connection.
+        if let connection { loop.stopDirectSend(connection) }
         _ = outbound.takeAll()
         backlog = nil
         for branch in branchConnections { loop.closed(branch) }
@@ -149,14 +154,19 @@ class ClientConnection: ChannelInboundHandler {
     }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-        preconditionFailure("subclasses must override this")
+        unwrapInboundIn(data).withUnsafeReadableBytes { receive($0) }
     }
 
-    func channelWritabilityChanged(context: ChannelHandlerContext) {
-        guard let connection, stage == .open, context.channel.isWritable == isCongested else { return }
+    func receive(_ bytes: UnsafeRawBufferPointer) { preconditionFailure("subclasses must override this") }
+
+    func channelWritabilityChanged(context: ChannelHandlerContext) { updateCongestion() }
+
+    /// Tells the broker if the connection has become congested, or has room again.
+    func updateCongestion() {
+        guard let connection, stage == .open, transport?.isWritable == isCongested else { return }
         guard backlog == nil else { return resumeBacklog() }
         unreadPresenceEvents = 0
-        isCongested = !context.channel.isWritable
+        isCongested.toggle()
         if isCongested {
             loop.congested(connection)
             for branch in branchConnections { loop.congested(branch) }
@@ -245,20 +255,21 @@ class ClientConnection: ChannelInboundHandler {
 
     /// Closes the connection when everything is sent, or after `closeTimeout`.
     func closeAfterWrites() {
-        guard let context else { return }
+        guard let transport else { return }
         stage = .ending
-        guard outbound.unfinishedWrites > 0 else { return context.close(promise: nil) }
+        guard outbound.unfinishedWrites > 0 else { return transport.close() }
         closeLater()
     }
 
     /// Closes the connection after `closeTimeout`. The delay gives the client time to answer a close frame.
     func closeLater() {
-        guard let channel = context?.channel else { return }
-        let timer = loop.eventLoop.scheduleTask(in: loop.settings.closeTimeout.timeAmount) {
-            channel.close(promise: nil)
-        }
-        channel.closeFuture.whenComplete { _ in timer.cancel() }
+        guard transport != nil, closeTimer == nil else { return }
+        let delay = loop.settings.closeTimeout.timeAmount
+        closeTimer = DueTimer(loop.eventLoop.assumeIsolated().scheduleTask(in: delay) { self.closeNow() })
     }
+
+    /// Closes the connection, and drops the unsent output.
+    func closeNow() { transport?.close() }
 }
 
 /// The state that a connection needs only while it opens.

@@ -38,9 +38,9 @@ class DuplexConnection: ClientConnection {
         super.init(dialect: dialect, form: form, loop: loop, opening: opening)
     }
 
-    override func channelInactive(context: ChannelHandlerContext) {
+    override func disconnected() {
         dueTimer?.cancel()
-        super.channelInactive(context: context)
+        super.disconnected()
         branches = nil
     }
 
@@ -242,16 +242,7 @@ class DuplexConnection: ClientConnection {
         if stage == .open, mayRead { setReading(true) }
     }
 
-    func setReading(_ isReading: Bool) {
-        guard let options = context?.channel.syncOptions else { return }
-        do {
-            try options.setOption(.autoRead, value: isReading)
-            if isReading { context?.read() }
-        } catch {
-            // The channel has just closed; `channelInactive` follows.
-            context?.close(promise: nil)
-        }
-    }
+    func setReading(_ isReading: Bool) { transport?.setReading(isReading) }
 
     override func stopReading() { setReading(false) }
 

@@ -10,9 +10,7 @@ import NIOSSL
 package struct Front: Sendable {
     /// The handles through which other threads call the event loops, ordered by loop index.
     package let ports: [FrontPort]
-    private let group: MultiThreadedEventLoopGroup
     private let shared: FrontShared
-    private let byLoop: [ObjectIdentifier: FrontPort]
     private let authentication: InUse<Authentication>
     private let security: InUse<NIOSSLContext?>
     /// Refuses new HTTP requests while the node is stopping.
@@ -30,7 +28,7 @@ package struct Front: Sendable {
         for (index, eventLoop) in group.makeIterator().enumerated() {
             let (port, lacksRing) = try await eventLoop.submit {
                 reserveHeap()
-                let port = FrontPort.start(
+                let port = try FrontPort.start(
                     loop: index, on: eventLoop, settings: settings, shardSettings: shardSettings, access: access,
                     services: services, authentication: authentication, exchange: exchange, logger: logger)
                 if index == 0, !webhookClients.isEmpty, let loop = port.confined {
@@ -83,9 +81,7 @@ package struct Front: Sendable {
         let shared = FrontShared(
             conversation: conversation,
             http: serving.takeover(), admission: AdmissionControl(settings: settings))
-        return Front(
-            ports: ports, group: group, shared: shared, byLoop: byLoop, authentication: inUse,
-            security: InUse(nil), gate: gate)
+        return Front(ports: ports, shared: shared, authentication: inUse, security: InUse(nil), gate: gate)
     }
 
     /// Accepts connections on an address, with or without TLS.
@@ -98,9 +94,9 @@ package struct Front: Sendable {
         servesHTTP: Bool = true
     ) async throws -> FrontListener {
         if let security { self.security.replace(security) }
-        return try await FrontListener.bind(
-            hostPort, socket: socket, group: group, fronts: byLoop, shared: shared,
-            security: security == nil ? nil : self.security, servesHTTP: servesHTTP)
+        let service = ListenerService(
+            shared: shared, security: security == nil ? nil : self.security, servesHTTP: servesHTTP)
+        return try await FrontListener.bind(hostPort, socket: socket, fronts: ports, service: service)
     }
 
     /// Replaces the certificate for new connections. Open connections are not affected.

@@ -1,6 +1,5 @@
 import Broker
 import Model
-import NIOCore
 
 /// A client's connection, as operators see it.
 package struct ConnectionDescription: Sendable {
@@ -167,11 +166,5 @@ package struct MessageRate {
 
 extension ClientConnection {
     /// Unsent bytes, in this connection's queue and in the channel.
-    var queuedBytes: Int {
-        var waiting = outbound.queuedBytes
-        do { waiting += try context?.channel.syncOptions?.getOption(.bufferedWritableBytes) ?? 0 } catch {
-            // The channel has just closed, so it has no queued bytes.
-        }
-        return waiting
-    }
+    var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
 }

@@ -14,6 +14,7 @@ import NIOCore
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
+    let poller: SocketPoller
     let settings: FrontSettings
     let services: any NodeServices
     private let logger: Logger
@@ -41,7 +42,7 @@ package final class FrontLoop {
     var unflushed: [ClientConnection] = []
     /// The socket of each connection, by connection index, if fan-out may write to that socket directly.
     var descriptors: ContiguousArray<CInt> = []
-    /// Open connections that have no session yet: HTTP connections, and those whose first request has not arrived.
+    /// Open channels that have no session: HTTP connections, and TLS connections before their first request.
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
@@ -102,14 +103,15 @@ package final class FrontLoop {
     }
 
     init(
-        index: Int, eventLoop: any EventLoop, port: FrontPort, start: LoopStart, settings: FrontSettings,
-        shardSettings: ShardSettings, access: AccessPolicy, services: any NodeServices, authentication: Authentication,
-        exchange: FrameExchange, logger: Logger
+        index: Int, eventLoop: any EventLoop, poller: SocketPoller, port: FrontPort, start: LoopStart,
+        settings: FrontSettings, shardSettings: ShardSettings, access: AccessPolicy, services: any NodeServices,
+        authentication: Authentication, exchange: FrameExchange, logger: Logger
     ) {
         eventLoop.preconditionInEventLoop()
         settings.validate()
         self.index = index
         self.eventLoop = eventLoop
+        self.poller = poller
         self.port = port
         self.settings = settings
         self.services = services
@@ -148,7 +150,7 @@ package final class FrontLoop {
         shard.memory(of: connection, branches: branches)
     }
 
-    /// The open connections that have no session: HTTP connections, and those whose first request has not arrived.
+    /// The open channels that have no session: HTTP connections, and TLS connections before their first request.
     var sessionlessChannels: [any Channel] { channels.values.map(\.channel) }
     var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
@@ -663,7 +665,7 @@ package final class FrontLoop {
     /// Number of unanswered requests on a connection.
     func pendingCount(of connection: ConnectionID) -> Int { shard.pendingCount(of: connection) }
 
-    /// Cancels timers and closes all connections. Returns the close future of each connection.
+    /// Cancels timers and closes all connections. Returns the close future of each channel.
     func stop() -> [EventLoopFuture<Void>] {
         (isDraining, isStopping) = (true, true)
         cancelOperatorDrain()
@@ -673,17 +675,18 @@ package final class FrontLoop {
         wakeUp = nil
         let now = settings.clock().wall
         for case .httpCall(let call)? in owners { call.end(because: "the node is stopping", at: now) }
-        let clients = owners.compactMap { owner in
-            if case .client(let client) = owner { client.context?.channel } else { nil }
+        for socket in poller.clientSockets { socket.close() }
+        var clients: [any Channel] = []
+        for case .client(let client)? in owners {
+            if case .channel(let context) = client.transport { clients.append(context.channel) }
         }
         let open = channels.values.map(\.channel) + clients
         for channel in open { channel.close(promise: nil) }
         return open.map(\.closeFuture)
     }
 
-    /// Tracks an accepted connection and its permit until the connection closes or becomes a ``ClientConnection``.
+    /// Tracks a channel and its permit until the connection closes or becomes a ``ClientConnection``.
     func register(_ channel: any Channel, _ permit: ConnectionPermit) {
-        counters[.accepted] += 1
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 

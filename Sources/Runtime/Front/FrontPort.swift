@@ -19,11 +19,12 @@ package struct FrontPort: Sendable {
         loop index: Int, on eventLoop: any EventLoop, settings: FrontSettings, shardSettings: ShardSettings,
         access: AccessPolicy, services: any NodeServices, authentication: Authentication, exchange: FrameExchange,
         logger: Logger
-    ) -> FrontPort {
+    ) throws -> FrontPort {
+        let poller = try SocketPoller(on: eventLoop)
         let port = FrontPort(index: index, eventLoop: eventLoop, loop: NIOLoopBoundBox(nil, eventLoop: eventLoop))
         let start = services.register(port, loop: index)
         let loop = FrontLoop(
-            index: index, eventLoop: eventLoop, port: port, start: start, settings: settings,
+            index: index, eventLoop: eventLoop, poller: poller, port: port, start: start, settings: settings,
             shardSettings: shardSettings, access: access, services: services, authentication: authentication,
             exchange: exchange, logger: logger)
         port.loop.value = loop

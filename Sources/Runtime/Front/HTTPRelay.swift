@@ -269,7 +269,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     private var negotiator: UpgradeNegotiator? {
         guard let loop = front.confined, let context else { return nil }
-        return UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
+        return UpgradeNegotiator(loop: loop, shared: shared, transport: .channel(context), isSecure: isSecure)
     }
 
     /// Waits until the socket has accepted all earlier responses, and then handles the waiting upgrade or invalid

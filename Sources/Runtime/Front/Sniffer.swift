@@ -2,21 +2,25 @@ import Dialects
 import NIOCore
 import WebSocket
 
-/// The first handler of a connection. It reads the first request head and decides which handler serves the client.
+/// The first reader of a connection. It reads the first request head and decides what serves the client.
 ///
 /// WebSocket upgrades and event streams are accepted here, without creating any HTTP handlers. Everything else,
 /// including invalid requests, goes unchanged to an ``HTTPRelay``, which also handles later upgrades.
 ///
 /// MQTT is recognized by its first bytes, which never start a valid HTTP request.
-final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
+final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReader {
     typealias InboundIn = ByteBuffer
+    typealias InboundOut = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
     private let loop: FrontLoop
     private let shared: FrontShared
     private let isSecure: Bool
     private let servesHTTP: Bool
-    private var received = ByteBuffer()
+    /// Nil once the connection has closed or has been passed on.
+    private var transport: Transport?
+    /// The start of an incomplete request head.
+    private var received: [UInt8] = []
     private var timeout: HeadTimeouts.Ticket?
     private var isDecided = false
     /// Whether this handler has received any bytes. On a TLS connection, bytes arrive here only after the handshake is
@@ -26,7 +30,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     private var isReplaced = false
 
     /// - Parameters:
-    ///   - isSecure: whether the channel uses TLS.
+    ///   - isSecure: whether the connection uses TLS.
     ///   - servesHTTP: false on a port that is only for MQTT.
     init(loop: FrontLoop, shared: FrontShared, isSecure: Bool, servesHTTP: Bool) {
         self.servesHTTP = servesHTTP
@@ -35,7 +39,14 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         self.isSecure = isSecure
     }
 
-    func handlerAdded(context: ChannelHandlerContext) { timeout = loop.headTimeouts.start(for: context.channel) }
+    /// Starts to read from a new connection.
+    func start(on socket: BareSocket) {
+        transport = .bare(socket)
+        timeout = loop.headTimeouts.start(for: self)
+        socket.start(reader: self)
+    }
+
+    func handlerAdded(context: ChannelHandlerContext) { transport = .channel(context) }
 
     /// Restarts the timeout for the client's request head. Does nothing if the timeout has already expired.
     func restartTimeout() { timeout = timeout.flatMap(loop.headTimeouts.restart) }
@@ -44,15 +55,13 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         if let ticket = timeout.take() { loop.headTimeouts.cancel(ticket) }
     }
 
-    func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
+    // MARK: The end
 
-    private func ended(_ context: ChannelHandlerContext) {
-        // TLS can deliver input after the channel has closed. Ignore that input. It could start a session on the closed
-        // channel, and that session would never end.
-        isDecided = true
-        cancelTimeout()
-        if !isReplaced { loop.removeClosed(context.channel) }
-    }
+    func close() { transport?.close() }
+
+    func socketClosed(wasReset: Bool) { end() }
+
+    func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
 
     func channelInactive(context: ChannelHandlerContext) {
         ended(context)
@@ -61,87 +70,121 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) { context.close(promise: nil) }
 
+    private func ended(_ context: ChannelHandlerContext) {
+        end()
+        if !isReplaced { loop.removeClosed(context.channel) }
+    }
+
+    private func end() {
+        // TLS can deliver input after the channel has closed. Ignore that input. It could start a session on the closed
+        // channel, and that session would never end.
+        stopSniffing()
+        transport = nil
+    }
+
+    private func stopSniffing() {
+        isDecided = true
+        received = []
+        cancelTimeout()
+    }
+
+    // MARK: The first request
+
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        unwrapInboundIn(data).withUnsafeReadableBytes { receive($0) }
+    }
+
+    func receive(_ bytes: UnsafeRawBufferPointer) {
         hasInput = true
-        var bytes = unwrapInboundIn(data)
-        // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
-        // cause a full parse every few bytes.
-        let endsLine = bytes.withUnsafeReadableBytes { $0.contains(0x0A) }
         // A refused client can keep sending while TLS shuts down. That input is dropped.
         guard !isDecided else { return }
-        if received.readableBytes == 0 { received = bytes } else { received.writeBuffer(&bytes) }
-        if !servesHTTP || received.withUnsafeReadableBytes(DialectTable.beginsSocket) {
-            isDecided = true
-            let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
-            return replace(context) { try $0.addHandler(negotiator.acceptSocket()) }
+        // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
+        // cause a full parse every few bytes.
+        let endsLine = bytes.contains(0x0A)
+        if received.isEmpty {
+            examine(bytes, endsLine: endsLine)
+            if !isDecided { received = Array(bytes) }
+        } else {
+            received += bytes
+            let input = received
+            input.withUnsafeBytes { examine($0, endsLine: endsLine) }
+        }
+    }
+
+    /// Passes the connection on or refuses it, if `input` is enough to decide. `input` is all that the client has sent.
+    private func examine(_ input: UnsafeRawBufferPointer, endsLine: Bool) {
+        guard let transport else { return }
+        let negotiator = UpgradeNegotiator(loop: loop, shared: shared, transport: transport, isSecure: isSecure)
+        if !servesHTTP || DialectTable.beginsSocket(input) {
+            stopSniffing()
+            return hand(input, to: negotiator.acceptSocket())
         }
         let limit = loop.settings.headLimit
-        guard endsLine || received.readableBytes >= limit else { return }
+        guard endsLine || input.count >= limit else { return }
         do throws(HeadError) {
-            let parsed = try received.withUnsafeReadableBytes { (raw) throws(HeadError) in
-                try RequestHead.parse(raw, limit: limit)
-            }
-            guard let (head, consumed) = parsed else { return }
-            isDecided = true
-            cancelTimeout()
+            guard let (head, consumed) = try RequestHead.parse(input, limit: limit) else { return }
+            stopSniffing()
             let lines = loop.settings.headFieldLimit
-            guard head.fields.count <= lines else { return refuseHead("\(lines) header lines", context) }
-            decide(head, consumed, context)
+            guard head.fields.count <= lines else { return refuseHead("\(lines) header lines") }
+            guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }
+            switch negotiator.decide(request, keepsAlive: false) {
+            case .refuse(let response, _): end(with: response)
+            case .accept(let connection): hand(UnsafeRawBufferPointer(rebasing: input[consumed...]), to: connection())
+            }
         } catch {
-            isDecided = true
-            cancelTimeout()
-            if case .tooLarge = error { return refuseHead("\(limit) bytes", context) }
-            handToHTTP(context)
+            stopSniffing()
+            if case .tooLarge = error { return refuseHead("\(limit) bytes") }
+            handToHTTP(input)
         }
     }
 
-    private func decide(_ head: RequestHead, _ consumed: Int, _ context: ChannelHandlerContext) {
-        let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
-        guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(context) }
-        switch negotiator.decide(request, keepsAlive: false) {
-        case .refuse(let response, _): end(with: response, context)
-        case .accept(let connection):
-            received.moveReaderIndex(forwardBy: consumed)
-            replace(context) { try $0.addHandler(connection(), name: "client") }
-        }
-    }
-
-    private func refuseHead(_ limit: String, _ context: ChannelHandlerContext) {
+    private func refuseHead(_ limit: String) {
         loop.counters[.largeHeads] += 1
-        end(with: UpgradeRefusal.headTooLarge(limit), context)
+        end(with: UpgradeRefusal.headTooLarge(limit))
     }
 
     /// Writes a response and closes the connection.
-    private func end(with response: [UInt8], _ context: ChannelHandlerContext) {
-        let channel = context.channel
-        context.writeAndFlush(wrapOutboundOut(ByteBuffer(bytes: response))).whenComplete { _ in
-            channel.close(promise: nil)
+    private func end(with response: [UInt8]) {
+        switch transport {
+        case .bare(let socket):
+            // A refusal is short, and the socket has sent nothing yet. So one call sends all of it.
+            _ = response.withUnsafeBytes { sendDirectly($0, to: socket.descriptor) }
+            socket.close()
+        case .channel(let context):
+            let written = context.writeAndFlush(wrapOutboundOut(ByteBuffer(bytes: response)))
+            written.assumeIsolated().whenComplete { _ in self.close() }
+        case nil: break
         }
     }
 
-    private func handToHTTP(_ context: ChannelHandlerContext) {
-        replace(context) { try $0.addHandler(HTTPRelay(front: loop.port, shared: shared, isSecure: isSecure)) }
+    private func hand(_ input: UnsafeRawBufferPointer, to connection: ClientConnection) {
+        guard case .bare(let socket) = transport else { return replace(with: connection, passing: input) }
+        transport = nil
+        socket.replaceReader(with: connection)
+        connection.open(on: .bare(socket))
+        if !input.isEmpty { connection.receive(input) }
     }
 
-    /// Adds the next handlers, passes them the received bytes, and removes this handler.
-    private func replace(
-        _ context: ChannelHandlerContext, _ add: (ChannelPipeline.SynchronousOperations) throws -> Void
-    ) {
+    private func handToHTTP(_ input: UnsafeRawBufferPointer) {
+        if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
+        replace(with: HTTPRelay(front: loop.port, shared: shared, isSecure: isSecure), passing: input)
+    }
+
+    /// Adds the next handler to the channel, passes it the input, and removes this handler.
+    private func replace(with handler: any ChannelHandler, passing input: UnsafeRawBufferPointer) {
+        guard case .channel(let context) = transport else { return }
         do {
-            try add(context.pipeline.syncOperations)
+            try context.pipeline.syncOperations.addHandler(handler)
         } catch {
             return context.close(promise: nil)
         }
         isReplaced = true
-        if received.readableBytes > 0 {
-            context.fireChannelRead(wrapInboundOut(received))
+        if !input.isEmpty {
+            context.fireChannelRead(wrapInboundOut(ByteBuffer(bytes: input)))
             context.fireChannelReadComplete()
         }
-        received = ByteBuffer()
         context.pipeline.syncOperations.removeHandler(context: context, promise: nil)
     }
-
-    typealias InboundOut = ByteBuffer
 }
 
 extension Credentials {

@@ -1,25 +1,21 @@
 import Broker
 import Dialects
+import Glibc
 import NIOCore
 
 /// A connection whose protocol runs directly on TCP or TLS. The protocol adapter (`Dialect`) gets the bytes as they
 /// arrive, and finds the boundaries of messages itself.
 final class SocketConnection: DuplexConnection {
-    override func handlerAdded(context: ChannelHandlerContext) {
+    override func open(on transport: Transport) {
         // The node sends no pings on this transport. The client may send none either, so use TCP keepalive to detect
         // that it is gone.
-        do { try context.channel.syncOptions?.setOption(.socketOption(.so_keepalive), value: 1) } catch {
-            // The channel has just closed; `channelInactive` follows.
-        }
-        super.handlerAdded(context: context)
+        transport.setOption(SO_KEEPALIVE, at: SOL_SOCKET, to: 1)
+        super.open(on: transport)
     }
 
-    override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-        let bytes = unwrapInboundIn(data)
-        loop.counters[.bytesReceived] += UInt64(bytes.readableBytes)
-        guard stage == .open, let steps = dialect.steps(forBinary: bytes.withUnsafeReadableBytes { Array($0) }) else {
-            return
-        }
+    override func receive(_ bytes: UnsafeRawBufferPointer) {
+        loop.counters[.bytesReceived] += UInt64(bytes.count)
+        guard stage == .open, let steps = dialect.steps(forBinary: Array(bytes)) else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
         // Use the number of requests as an estimate of the number of received messages. Only the protocol adapter knows
@@ -27,14 +23,14 @@ final class SocketConnection: DuplexConnection {
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         var noOps = NoOpMessages()
-        noOps.note(steps, forBinaryOf: bytes.readableBytes)
+        noOps.note(steps, forBinaryOf: bytes.count)
         submit(&requests, charging: &noOps)
     }
 
     /// Closes only the sending side of the socket, and then discards input for up to `closeTimeout`. Closing both sides
     /// at once could cause a TCP reset, which could make the client lose the node's last message.
     override func close(code: UInt16, _ reason: String) {
-        guard stage == .open, let context, let connection else { return }
+        guard stage == .open, let connection else { return }
         if code == 1000 { recordEnd(because: "the client closed it") } else { recordEnd(withCode: code, reason) }
         if code == 1002 { loop.counters[.violations] += 1 }
         writeLastMessage(code: code, reason)
@@ -45,10 +41,6 @@ final class SocketConnection: DuplexConnection {
         stage = .closing
         setReading(true)
         closeLater()
-        // This empty write completes after all earlier writes.
-        let channel = context.channel
-        context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenSuccess {
-            channel.eventLoop.execute { channel.close(mode: .output, promise: nil) }
-        }
+        transport?.afterWrites { self.loop.eventLoop.assumeIsolated().execute { self.transport?.closeOutput() } }
     }
 }

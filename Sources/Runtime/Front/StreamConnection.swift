@@ -33,14 +33,17 @@ final class StreamConnection: ClientConnection {
         super.init(dialect: stream, form: .stream(stream.encoding), loop: loop, opening: opening)
     }
 
-    override func handlerAdded(context: ChannelHandlerContext) {
-        setAcknowledgementTimeout(of: context.channel)
-        super.handlerAdded(context: context)
+    override func open(on transport: Transport) {
+        // Limit how long sent bytes may stay unacknowledged. The client of a stream sends nothing, so the node needs
+        // this timeout to notice that the client is gone.
+        let timeout = CInt(clamping: loop.settings.pongTimeout.milliseconds)
+        transport.setOption(CInt(TCP_USER_TIMEOUT), at: CInt(IPPROTO_TCP), to: timeout)
+        super.open(on: transport)
     }
 
-    override func channelInactive(context: ChannelHandlerContext) {
+    override func disconnected() {
         dueTimer?.cancel()
-        super.channelInactive(context: context)
+        super.disconnected()
     }
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
@@ -48,24 +51,10 @@ final class StreamConnection: ClientConnection {
         super.submitDialectRequests(requests)
     }
 
-    /// Sets how long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`). The client of a stream sends nothing, so
-    /// the node needs this timeout to notice that the client is gone.
-    private func setAcknowledgementTimeout(of channel: any Channel) {
-        let milliseconds = loop.settings.pongTimeout.milliseconds
-        do {
-            try channel.syncOptions?.setOption(
-                .tcpOption(NIOBSDSocket.Option(rawValue: CInt(TCP_USER_TIMEOUT))), value: Int(clamping: milliseconds))
-        } catch {
-            // The channel has just closed; `channelInactive` follows.
-        }
-    }
-
     // MARK: From the client
 
     /// Ignores all input: the client of a stream has nothing to send.
-    override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-        loop.counters[.bytesReceived] += UInt64(unwrapInboundIn(data).readableBytes)
-    }
+    override func receive(_ bytes: UnsafeRawBufferPointer) { loop.counters[.bytesReceived] += UInt64(bytes.count) }
 
     // MARK: To the client
 
@@ -150,7 +139,7 @@ final class StreamConnection: ClientConnection {
         guard loop.settings.pingInterval * stalledHeartbeats > loop.settings.pongTimeout else { return }
         loop.counters[.unanswered] += 1
         recordEnd(because: "the client stopped reading")
-        context?.close(promise: nil)
+        closeNow()
     }
 
     // MARK: The end
@@ -169,13 +158,9 @@ final class StreamConnection: ClientConnection {
         releaseOutput()
         flush()
         if let connection { loop.stopDirectSend(connection) }
-        guard stage == .open, let context else { return }
+        guard stage == .open else { return }
         stage = .closing
-        // This empty write completes after all earlier writes, even with TLS, so the channel can then close.
-        let written = context.eventLoop.makePromise(of: Void.self)
-        let channel = context.channel
-        written.futureResult.whenComplete { _ in channel.close(promise: nil) }
-        context.writeAndFlush(wrapOutboundOut(ByteBuffer()), promise: written)
+        transport?.afterWrites { self.closeNow() }
         closeLater()
     }
 

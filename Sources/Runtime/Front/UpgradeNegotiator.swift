@@ -13,8 +13,8 @@ struct UpgradeNegotiator {
     let loop: FrontLoop
     let shared: FrontShared
     /// The connection of the request.
-    let channel: any Channel
-    /// Whether the channel uses TLS.
+    let transport: Transport
+    /// Whether the connection uses TLS.
     let isSecure: Bool
 
     /// A request whose path matches a WebSocket endpoint or an event stream endpoint.
@@ -149,13 +149,13 @@ struct UpgradeNegotiator {
         var refusal = loop.drainRefusal(isConsole: false)
         if refusal != nil {
             loop.counters.refused[.draining] += 1
-        } else if let (reason, _) = shared.admission.admit(forwardedFor: [], on: channel) {
+        } else if let (reason, _) = shared.admission.admit(forwardedFor: [], on: transport) {
             loop.counters.refused[reason] += 1
             refusal = reason.refusal ?? .connectionLimit
         }
         let opening = ClientOpening(
             principal: refusal == nil ? loop.authentication.anonymous : nil, isSecure: isSecure,
-            address: loop.settings.clientAddress(channel.remoteAddress, forwardedFor: []))
+            address: loop.settings.clientAddress(transport.peer, forwardedFor: []))
         let dialect = DialectTable.socket(shared.conversation, refusal: refusal)
         return SocketConnection(dialect: dialect, form: .unframed(dialect.encoding), loop: loop, opening: opening)
     }
@@ -174,7 +174,7 @@ struct UpgradeNegotiator {
 
     private func admission(of head: RequestHead, fields: [String] = []) -> Decision? {
         let forwarded = head.fields.all("X-Forwarded-For")
-        guard let (reason, delay) = shared.admission.admit(forwardedFor: forwarded, on: channel) else { return nil }
+        guard let (reason, delay) = shared.admission.admit(forwardedFor: forwarded, on: transport) else { return nil }
         return refuse(
             reason, reason.refusal ?? .connectionLimit, closing: true, retryAfter: delay, fields: fields)
     }
@@ -190,7 +190,7 @@ struct UpgradeNegotiator {
     }
 
     private func clientAddress(_ head: RequestHead) -> NetworkAddress? {
-        loop.settings.clientAddress(channel.remoteAddress, forwardedFor: head.fields.all("X-Forwarded-For"))
+        loop.settings.clientAddress(transport.peer, forwardedFor: head.fields.all("X-Forwarded-For"))
     }
 
     private func accept(

@@ -47,16 +47,15 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: From the client
 
-    override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+    override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
-        let bytes = unwrapInboundIn(data)
-        loop.counters[.bytesReceived] += UInt64(bytes.readableBytes)
+        loop.counters[.bytesReceived] += UInt64(bytes.count)
         unansweredPings = 0
         guard postponed.isEmpty else {
-            postponed.append(contentsOf: bytes.readableBytesView)
+            postponed.append(contentsOf: bytes)
             return setReading(false)
         }
-        bytes.withUnsafeReadableBytes { decodeOneTurn($0) }
+        decodeOneTurn(bytes)
     }
 
     /// How many decompressed bytes a connection may process before it yields to other connections: 512 KiB.
@@ -128,7 +127,7 @@ final class WebSocketConnection: DuplexConnection {
             close(error.code, reason(for: error))
             // After a violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close only the
             // sending side: a full close could cause a TCP reset, and the client could lose our close frame.
-            context?.close(mode: .output, promise: nil)
+            transport?.closeOutput()
             return nil
         }
     }
@@ -298,7 +297,7 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Sends a close frame, and waits for the peer's answer for up to `closeTimeout`.
     private func close(_ code: CloseCode, _ reason: String) {
-        guard stage == .open, context != nil else { return }
+        guard stage == .open, transport != nil else { return }
         let code = CloseCode(rawValue: dialect.closeCode(for: code.rawValue, reason: reason))
         recordEnd(withCode: code.rawValue, reason)
         releaseOutput()
@@ -315,7 +314,7 @@ final class WebSocketConnection: DuplexConnection {
     /// Handles the client's close frame and ends the connection. The frame may be the answer to the node's own close
     /// frame (RFC 6455 §5.5.1).
     private func peerClosed(_ code: CloseCode?) {
-        guard context != nil else { return }
+        guard transport != nil else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
         discardBacklog()
         if stage == .open { writeClose(code, "") }

@@ -53,7 +53,7 @@ struct HTTPServing: Sendable {
         if request.method == .options { return Response(status: .noContent) }
         var context = context
         context.address = settings.clientAddress(
-            context.channel.remoteAddress, forwardedFor: request.headers[values: .xForwardedFor])
+            NetworkAddress(context.channel.remoteAddress), forwardedFor: request.headers[values: .xForwardedFor])
         if let refusal = refusalIfOverLimit(request, context) ?? refusalIfMisdirected(request) { return refusal }
         do {
             // RFC 9110 §9.3.2: HEAD is GET without the body.

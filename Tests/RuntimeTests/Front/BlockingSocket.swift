@@ -1,10 +1,11 @@
+import Foundation
 import Glibc
 import Model
 import let Simulator.testTimeout
 import WebSocket
 
-/// A blocking client socket with a configurable receive buffer. Used by one thread.
-final class BlockingSocket {
+/// A blocking client socket with a configurable receive buffer. Used by one thread at a time.
+final class BlockingSocket: @unchecked Sendable {
     struct Failure: Error, CustomStringConvertible {
         let description: String
     }
@@ -13,7 +14,9 @@ final class BlockingSocket {
     private var held: [UInt8] = []
 
     /// Connects and performs the WebSocket handshake at `/live`.
-    init(port: UInt16, receiveBuffer: CInt? = nil) throws {
+    ///
+    /// - Parameter fields: additional header lines, each with its line break.
+    init(port: UInt16, receiveBuffer: CInt? = nil, fields: String = "") throws {
         descriptor = socket(AF_INET, CInt(SOCK_STREAM.rawValue), 0)
         guard descriptor >= 0 else { throw Failure(description: "socket: \(errno)") }
         if var size = receiveBuffer {
@@ -33,7 +36,7 @@ final class BlockingSocket {
         guard connected == 0 else { throw Failure(description: "connect: \(errno)") }
         try send(
             Array(
-                ("GET /live HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+                ("GET /live HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\(fields)"
                     + "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n").utf8))
         while !held.suffix(4).elementsEqual(Array("\r\n\r\n".utf8)) { held.append(try bytes(1)[0]) }
         held = []
@@ -47,6 +50,9 @@ final class BlockingSocket {
         setsockopt(descriptor, SOL_SOCKET, SO_LINGER, &linger, socklen_t(MemoryLayout<linger>.size))
         shutdown(descriptor, CInt(SHUT_RDWR))
     }
+
+    /// Closes the sending side.
+    func closeOutput() { shutdown(descriptor, CInt(SHUT_WR)) }
 
     func send(_ bytes: [UInt8]) throws {
         var sent = 0
@@ -102,5 +108,12 @@ final class BlockingSocket {
     /// Reads the next frame as text.
     func text(piece: () -> Int = { 65_536 }) throws -> String {
         String(decoding: try frame(piece: piece).payload, as: UTF8.self)
+    }
+}
+
+/// Runs a blocking body on its own thread.
+func onThread<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
+    try await withCheckedThrowingContinuation { continuation in
+        Thread { continuation.resume(with: Result(catching: body)) }.start()
     }
 }

@@ -29,13 +29,6 @@ struct StreamIntegrityTests {
         }
     }
 
-    /// Runs a blocking body on its own thread.
-    private func onThread<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
-        try await withCheckedThrowingContinuation { continuation in
-            Thread { continuation.resume(with: Result(catching: body)) }.start()
-        }
-    }
-
     /// Reads at a random speed and in random pieces, and checks every byte of every message. Returns the number of
     /// pongs.
     private func read(

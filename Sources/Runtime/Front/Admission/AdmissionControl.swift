@@ -1,6 +1,5 @@
 import Broker
 import Model
-import NIOCore
 import Synchronization
 import WebSocket
 
@@ -26,8 +25,8 @@ final class AdmissionControl: Sendable {
     /// A connection limit may be exceeded by up to `connectionMargin` connections, so that the extra clients can be
     /// sent an error response. Once that margin is used up, this method returns nil, and the caller must close the
     /// connection at once.
-    func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
-        let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
+    func accept(_ peer: NetworkAddress?) -> ConnectionPermit? {
+        let address = peer.flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
         let ofAddress = address.map(counter.enter) ?? 0
         let permit = address.map { ConnectionPermit(counter, address: $0) } ?? uncounted
@@ -44,15 +43,15 @@ final class AdmissionControl: Sendable {
     /// - Returns: the reason for a refusal and how long the client should wait before it retries; nil if the upgrade is
     ///   allowed.
     func admit(
-        forwardedFor lines: [String], on channel: any Channel
+        forwardedFor lines: [String], on transport: Transport
     ) -> (reason: UpgradeRefusalReason, retryAfter: Duration)? {
         var pause: Duration {
             UpgradeRefusal.pause + .milliseconds(Int64.random(in: 0..<UpgradeRefusal.pause.milliseconds))
         }
         if counter.total > settings.connectionLimit { return (.connections, pause) }
-        if let limit = settings.connectionsPerAddress, let peer = NetworkAddress(channel.remoteAddress) {
+        if let limit = settings.connectionsPerAddress, let peer = transport.peer {
             if isProxy(peer) {
-                guard admit(forwardedAddress(lines, through: settings.trustedProxies), limit, channel) else {
+                guard admit(forwardedAddress(lines, through: settings.trustedProxies), limit, transport) else {
                     return (.address, pause)
                 }
             } else if isCounted(peer), counter.count(of: peer.subscriber) > limit {
@@ -69,14 +68,14 @@ final class AdmissionControl: Sendable {
 
     /// Counts a proxied connection towards the per-address limit, using the client address that the proxy reported.
     /// Returns false if that address is already at its limit.
-    private func admit(_ address: NetworkAddress?, _ limit: Int, _ channel: any Channel) -> Bool {
+    private func admit(_ address: NetworkAddress?, _ limit: Int, _ transport: Transport) -> Bool {
         guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return true }
         let counted = address.subscriber
         guard counter.enter(counted) <= limit else {
             counter.leave(counted)
             return false
         }
-        channel.closeFuture.whenComplete { [counter] _ in counter.leave(counted) }
+        transport.whenClosed { [counter] in counter.leave(counted) }
         return true
     }
 

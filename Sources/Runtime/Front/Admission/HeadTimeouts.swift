@@ -11,7 +11,7 @@ final class HeadTimeouts {
     private let port: FrontPort
     private let timeout: TimeAmount
     /// The connections that have not sent a request head yet. Their number is bounded by the connection limit.
-    private var waiting: [Ticket: (channel: any Channel, deadline: NIODeadline)] = [:]
+    private var waiting: [Ticket: (sniffer: Sniffer, deadline: NIODeadline)] = [:]
     /// The number of the connection that has waited longest; equal to `next` if no connection is waiting.
     private var oldest: Ticket = 0
     private var next: Ticket = 0
@@ -23,18 +23,18 @@ final class HeadTimeouts {
     }
 
     /// Starts the timeout of a new connection.
-    func start(for channel: any Channel) -> Ticket {
+    func start(for sniffer: Sniffer) -> Ticket {
         defer { next += 1 }
-        waiting[next] = (channel, .now() + timeout)
+        waiting[next] = (sniffer, .now() + timeout)
         setTimer()
         return next
     }
 
     /// Starts a timeout again. Returns its new ticket; nil if the timeout has expired or was cancelled.
     func restart(_ ticket: Ticket) -> Ticket? {
-        guard let channel = waiting[ticket]?.channel else { return nil }
+        guard let sniffer = waiting[ticket]?.sniffer else { return nil }
         cancel(ticket)
-        return start(for: channel)
+        return start(for: sniffer)
     }
 
     /// Cancels a timeout. Does nothing if the timeout has already expired.
@@ -52,10 +52,10 @@ final class HeadTimeouts {
 
     private func closeExpired() {
         let now = NIODeadline.now()
-        while let (channel, deadline) = waiting[oldest], deadline <= now {
+        while let (sniffer, deadline) = waiting[oldest], deadline <= now {
             cancel(oldest)
             port.confined?.counters[.silent] += 1
-            channel.close(promise: nil)
+            sniffer.close()
         }
         isTimerSet = false
         setTimer()

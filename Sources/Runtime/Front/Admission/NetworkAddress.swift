@@ -38,6 +38,15 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
+    /// The IP address in a result of `accept(2)`; nil for other address families.
+    init?(_ address: sockaddr_storage) {
+        switch CInt(address.ss_family) {
+        case AF_INET: self.init(withUnsafeBytes(of: address) { $0.load(as: sockaddr_in.self).sin_addr })
+        case AF_INET6: self.init(withUnsafeBytes(of: address) { $0.load(as: sockaddr_in6.self).sin6_addr })
+        default: return nil
+        }
+    }
+
     private init(high: UInt64, low: UInt64) {
         (self.high, self.low) = (high, low)
     }
@@ -112,8 +121,8 @@ func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> Net
 extension FrontSettings {
     /// The client's address for the per-address limits. Normally this is the socket's remote address. For a connection
     /// from a trusted proxy, it is the address from `X-Forwarded-For`.
-    func clientAddress(_ remote: SocketAddress?, forwardedFor lines: [String]) -> NetworkAddress? {
-        guard let peer = NetworkAddress(remote) else { return nil }
+    func clientAddress(_ peer: NetworkAddress?, forwardedFor lines: [String]) -> NetworkAddress? {
+        guard let peer else { return nil }
         guard trustedProxies.contains(where: { $0.contains(peer) }) else { return peer.subscriber }
         return (forwardedAddress(lines, through: trustedProxies) ?? peer).subscriber
     }

@@ -6,8 +6,12 @@ import WebSocket
 
 /// Something that the ``MemoryGuard`` can end to free memory.
 enum EvictionTarget: Sendable {
-    /// An open connection.
+    /// A connection with a session.
+    case client(ConnectionID)
+    /// A connection that has a channel, but had no session when it was chosen.
     case channel(any Channel)
+    /// A connection that had not sent its first request when it was chosen.
+    case socket(NIOLoopBound<BareSocket>)
     /// The session of an ``HTTPCall``. Its client may have disconnected already.
     case httpCall(ConnectionID)
 }
@@ -29,12 +33,17 @@ extension FrontLoop {
     func evictionCandidates() -> [EvictionCandidate] {
         var candidates: [EvictionCandidate] = []
         for case .client(let client)? in owners {
-            guard let channel = client.context?.channel, let connection = client.connection,
+            guard client.transport != nil, let connection = client.connection,
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
             let bytes = Self.idleBytes + session.bytes + client.heldBytes
             let memory = ConnectionMemory(user: session.user, address: client.address, bytes: bytes)
-            candidates.append(EvictionCandidate(target: .channel(channel), memory: memory))
+            candidates.append(EvictionCandidate(target: .client(connection), memory: memory))
+        }
+        for socket in poller.clientSockets where socket.reader is Sniffer {
+            let memory = ConnectionMemory(user: "", address: socket.peer?.subscriber, bytes: Self.idleBytes)
+            let target = EvictionTarget.socket(NIOLoopBound(socket, eventLoop: eventLoop))
+            candidates.append(EvictionCandidate(target: target, memory: memory))
         }
         for channel in sessionlessChannels {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
@@ -59,7 +68,9 @@ extension FrontLoop {
         var rest = targets
         while let target = rest.popFirst() {
             switch target {
+            case .client(let connection): if let client = client(connection) { evict(client) }
             case .channel(let channel): if channel.isActive { evict(channel) }
+            case .socket(let socket): evict(socket.value)
             case .httpCall(let connection): evictCall(connection)
             }
             if NIODeadline.now() >= end { break }
@@ -77,12 +88,29 @@ extension FrontLoop {
 
     /// Tells the client why, if its socket has room, and closes the socket at once. An orderly close would keep the
     /// unsent output in memory for seconds.
-    private func evict(_ channel: any Channel) {
+    private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
-        let pipeline = channel.pipeline.syncOperations
-        let client = try? pipeline.handler(type: ClientConnection.self)
-        client?.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
-        if let tls = try? pipeline.context(handlerType: NIOSSLServerHandler.self) {
+        client.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
+        if case .channel(let context) = client.transport { closeAtOnce(context.channel) } else { client.closeNow() }
+    }
+
+    private func evict(_ channel: any Channel) {
+        if let client = try? channel.pipeline.syncOperations.handler(type: ClientConnection.self) {
+            return evict(client)
+        }
+        counters[.evicted] += 1
+        closeAtOnce(channel)
+    }
+
+    private func evict(_ socket: BareSocket) {
+        guard let reader = socket.reader else { return }
+        if let client = reader as? ClientConnection { return evict(client) }
+        counters[.evicted] += 1
+        socket.close()
+    }
+
+    private func closeAtOnce(_ channel: any Channel) {
+        if let tls = try? channel.pipeline.syncOperations.context(handlerType: NIOSSLServerHandler.self) {
             // Bypass the TLS handler, which would wait for the client's `close_notify`.
             tls.close(promise: nil)
         } else {

@@ -133,7 +133,7 @@ extension ClientConnection {
     }
 
     private func writeBacklog() {
-        guard let backlog, let connection, let context else { return }
+        guard let backlog, let connection, transport != nil else { return }
         loop.deferringEffects {
             loop.excludeFromBatch(connection)
             let end = loop.counters[.bytesSent] + Backlog.bytesPerTurn
@@ -149,6 +149,6 @@ extension ClientConnection {
         }
         backlog.isScheduled = false
         if backlog.entries.isEmpty { self.backlog = nil }
-        channelWritabilityChanged(context: context)
+        updateCongestion()
     }
 }

@@ -13,7 +13,7 @@ extension ClientConnection {
 
     /// Queues bytes that contain `frames` frames. The buffer may be shared with other connections.
     func enqueue(_ bytes: ByteBuffer, frames: Int = 1) {
-        guard stage == .open, let connection, context != nil else { return }
+        guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
         count(bytes.readableBytes, frames)
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
@@ -32,7 +32,7 @@ extension ClientConnection {
     /// Queues all buffers of one frame before sending any of them. Sending can trigger other output, such as a pong,
     /// and that output must not end up in the middle of the frame.
     func enqueue(buffers: [ByteBuffer]) {
-        guard stage == .open, let connection, context != nil else { return }
+        guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
         let size = buffers.reduce(0) { $0 + $1.readableBytes }
         count(size, 1)
@@ -64,14 +64,14 @@ extension ClientConnection {
         writeToChannel()
     }
 
-    /// Handles a broken socket: drops the output, and closes the channel after the loop has finished its current work.
+    /// Handles a broken socket: drops the output, and closes the socket after the loop has finished its current work.
     func closeBrokenSocket() {
         guard let connection else { return }
         loop.stopDirectSend(connection)
         _ = outbound.takeAll()
-        guard stage != .closed, let channel = context?.channel else { return }
+        guard stage != .closed else { return }
         stage = .closing
-        channel.eventLoop.execute { channel.close(promise: nil) }
+        loop.eventLoop.assumeIsolated().execute { self.closeNow() }
     }
 
     func needsFlush() {
@@ -103,10 +103,11 @@ extension ClientConnection {
         allowDirectSend()
     }
 
-    /// Writes the queue through the channel. Short frames are combined, because each write in NIO has a high fixed
-    /// cost.
+    /// Writes the queue through the channel, and first creates the channel if the socket has none. Short frames are
+    /// combined, because each write in NIO has a high fixed cost.
     private func writeToChannel() {
-        guard let context else { return }
+        if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
+        guard case .channel(let context) = transport else { return }
         var rest = outbound.takeAll()[...]
         outbound.isWritingToChannel = true
         while let first = rest.popFirst() {
@@ -144,7 +145,7 @@ extension ClientConnection {
 
     private func channelHasFinished() {
         if stage == .ending {
-            context?.close(promise: nil)
+            closeNow()
         } else {
             allowDirectSend()
         }

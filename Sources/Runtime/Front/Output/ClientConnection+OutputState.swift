@@ -1,14 +1,13 @@
 import Broker
 import Glibc
 import Model
-import NIOCore
 
 extension ClientConnection {
     /// Measures the output queued for the client, in this node and in the kernel.
     func outputState(at now: WallTime) -> OutputState {
         var (unacknowledged, information) = (CInt(0), tcp_info())
         var heardAt: WallTime?
-        if let descriptor = context.flatMap({ descriptor(of: $0) }) {
+        if let descriptor = transport?.descriptor {
             // For a socket, this is SIOCOUTQ: the bytes that the peer has not acknowledged (tcp(7)).
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)

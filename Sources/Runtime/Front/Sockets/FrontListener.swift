@@ -3,7 +3,6 @@ import Glibc
 import Model
 import NIOCore
 import NIOPosix
-import NIOSSL
 
 /// State that all loops share for new connections.
 final class FrontShared: Sendable {
@@ -23,8 +22,6 @@ final class FrontShared: Sendable {
 package struct FrontListener: Sendable {
     /// Length of the kernel's queue of pending connections.
     static let backlog: Int32 = 4_096
-    /// How many connections a loop accepts before it serves its other sockets.
-    private static let acceptsPerTick: UInt = 32
 
     private let channel: any Channel
 
@@ -36,33 +33,30 @@ package struct FrontListener: Sendable {
 
     /// Binds the address and starts to accept connections.
     ///
-    /// - Parameters:
-    ///   - socket: an existing listening socket for this address; nil to create a new socket.
-    ///   - security: the TLS context, read for each connection; nil for connections without TLS.
+    /// - Parameter socket: an existing listening socket for this address; nil to create a new socket.
     static func bind(
-        _ hostPort: HostPort, socket: NIOBSDSocket.Handle?, group: any EventLoopGroup,
-        fronts: [ObjectIdentifier: FrontPort], shared: FrontShared,
-        security: InUse<NIOSSLContext?>?, servesHTTP: Bool
+        _ hostPort: HostPort, socket: NIOBSDSocket.Handle?, fronts: [FrontPort], service: ListenerService
     ) async throws -> FrontListener {
-        let acceptor = Acceptor(fronts: fronts, shared: shared, security: security, servesHTTP: servesHTTP)
-        let bootstrap = ServerBootstrap(group: group)
+        let front = fronts[0]
+        let bootstrap = ServerBootstrap(group: front.eventLoop)
             .serverChannelOption(.backlog, value: backlog)
-            .serverChannelOption(.maxMessagesPerRead, value: acceptsPerTick)
+            // The `Acceptor` accepts the connections, not the channel.
+            .serverChannelOption(.autoRead, value: false)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             // Accepted sockets inherit this option.
             .serverChannelOption(.tcpOption(.tcp_nodelay), value: 1)
-            .serverChannelInitializer { $0.pipeline.addHandler(acceptor) }
-        guard let socket else {
-            return FrontListener(
-                channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())
-        }
-        let channel = try await bootstrap.withBoundSocket(socket).get()
-        // When SwiftNIO takes over an existing socket, it calls `listen` again and so shortens the listen queue to 128.
-        // In a large burst, some connections would then fail, or wait a second or more. Restore the full length.
-        try await channel.eventLoop.submit {
-            try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { socket in
-                guard Glibc.listen(socket, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }
-            }
+        let bound = socket.map { bootstrap.withBoundSocket($0) }
+        let channel = try await (bound ?? bootstrap.bind(host: hostPort.host, port: Int(hostPort.port))).get()
+        try await front.eventLoop.submit {
+            let pipeline = channel.pipeline.syncOperations
+            let descriptor = try pipeline.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { $0 }
+            guard let descriptor, let poller = front.confined?.poller else { throw ChannelError.ioOnClosedChannel }
+            // When SwiftNIO takes over an existing socket, it calls `listen` again and so shortens the listen queue to
+            // 128. In a large burst, some connections would then fail, or wait a second or more. Restore the length.
+            guard Glibc.listen(descriptor, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }
+            let acceptor = Acceptor(descriptor, poller: poller, fronts: fronts, service: service)
+            try pipeline.addHandler(acceptor)
+            try poller.add(acceptor)
         }.get()
         return FrontListener(channel: channel)
     }

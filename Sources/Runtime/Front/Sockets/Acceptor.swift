@@ -1,0 +1,86 @@
+import CEpoll
+import Glibc
+import NIOCore
+import NIOSSL
+
+/// Accepts the connections of a listening socket, and passes them to the event loops in rotation. Confined to the loop
+/// of the listening socket.
+///
+/// A NIO channel owns the listening socket, but does not accept, because it would create a channel for each connection.
+/// The acceptor is a handler of that channel only to learn when the channel closes.
+final class Acceptor: PolledSocket, ChannelOutboundHandler {
+    typealias OutboundIn = Never
+
+    /// How many connections a loop accepts before it serves its other sockets.
+    private static let acceptsPerTick = 32
+
+    let descriptor: CInt
+    private let poller: SocketPoller
+    private let fronts: [FrontPort]
+    private let service: ListenerService
+    private var nextFront = 0
+
+    init(_ descriptor: CInt, poller: SocketPoller, fronts: [FrontPort], service: ListenerService) {
+        self.descriptor = descriptor
+        self.poller = poller
+        self.fronts = fronts
+        self.service = service
+    }
+
+    func readInput(hasHungUp: Bool) {
+        var address = sockaddr_storage()
+        for _ in 0..<Self.acceptsPerTick {
+            let socket = roost_accept(descriptor, &address)
+            // After an error, the poller reports the listening socket again if connections are still waiting.
+            guard socket >= 0 else { return }
+            let (front, peer) = (fronts[nextFront], NetworkAddress(address))
+            nextFront = (nextFront + 1) % fronts.count
+            if front.eventLoop.inEventLoop {
+                service.admit(socket, from: peer, on: front)
+            } else {
+                front.eventLoop.execute { [service] in service.admit(socket, from: peer, on: front) }
+            }
+        }
+    }
+
+    func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
+        if context.channel.isActive { poller.remove(descriptor) }
+        context.close(mode: mode, promise: promise)
+    }
+}
+
+/// What a listener offers to its clients.
+final class ListenerService: Sendable {
+    private let shared: FrontShared
+    private let security: InUse<NIOSSLContext?>?
+    private let servesHTTP: Bool
+
+    /// - Parameters:
+    ///   - security: the TLS context, read for each connection; nil for connections without TLS.
+    ///   - servesHTTP: false for a port that is only for MQTT.
+    init(shared: FrontShared, security: InUse<NIOSSLContext?>?, servesHTTP: Bool) {
+        self.shared = shared
+        self.security = security
+        self.servesHTTP = servesHTTP
+    }
+
+    /// Checks the connection limits, and starts to serve a new connection or closes it. Call it on the loop of `front`.
+    fileprivate func admit(_ descriptor: CInt, from peer: NetworkAddress?, on front: FrontPort) {
+        guard let loop = front.confined, !loop.isStopping else {
+            close(descriptor)
+            return
+        }
+        guard let permit = shared.admission.accept(peer) else {
+            loop.counters[.turnedAway] += 1
+            close(descriptor)
+            return
+        }
+        loop.counters[.accepted] += 1
+        let socket = BareSocket(descriptor, from: peer, permit: permit, loop: loop)
+        let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
+        sniffer.start(on: socket)
+        guard let context = security?.value else { return }
+        let throttle = TLSThrottle(scheduler: loop.handshakes, address: peer?.subscriber, sniffer: sniffer)
+        socket.moveToChannel(with: [throttle, NIOSSLServerHandler(context: context), sniffer])
+    }
+}

@@ -1,0 +1,124 @@
+import Glibc
+import NIOCore
+import NIOPosix
+
+/// Receives the input of a ``BareSocket``.
+protocol SocketReader: AnyObject {
+    /// Processes received bytes. They are valid only during this call.
+    func receive(_ bytes: UnsafeRawBufferPointer)
+
+    /// Called when the socket has closed. It is not called after the socket has moved to a channel.
+    func socketClosed(wasReset: Bool)
+}
+
+/// A client's socket without a NIO channel. Confined to its loop.
+///
+/// Every connection starts with a bare socket, which needs far less memory and CPU time than a channel. A bare socket
+/// cannot buffer output and has no handlers. So it moves to a channel for TLS, for HTTP, or when a client reads too
+/// slowly. It never moves back.
+final class BareSocket: PolledSocket {
+    let descriptor: CInt
+    private var isReading = true
+    /// The address of the other end of the socket.
+    let peer: NetworkAddress?
+    /// Nil once the socket has closed or has moved to a channel. All methods then do nothing, because the descriptor
+    /// may belong to another connection.
+    private(set) var reader: (any SocketReader)?
+    private let loop: FrontLoop
+    private let permit: ConnectionPermit
+    private var onClose: (() -> Void)?
+
+    /// Takes over the descriptor and the permit. Call ``start(reader:)`` next.
+    init(_ descriptor: CInt, from peer: NetworkAddress?, permit: ConnectionPermit, loop: FrontLoop) {
+        self.descriptor = descriptor
+        self.peer = peer
+        self.permit = permit
+        self.loop = loop
+    }
+
+    /// Starts to read. Closes the socket if the loop cannot watch it.
+    func start(reader: any SocketReader) {
+        self.reader = reader
+        do { try loop.poller.add(self) } catch { close() }
+    }
+
+    // MARK: Input
+
+    /// Passes all further input to another reader.
+    func replaceReader(with next: any SocketReader) { if reader != nil { reader = next } }
+
+    func setReading(_ isReading: Bool) {
+        guard reader != nil, isReading != self.isReading else { return }
+        self.isReading = isReading
+        loop.poller.setReading(isReading, of: descriptor)
+    }
+
+    /// Reads once. After a hang-up, reads all remaining input, even if reading is paused. A channel does the same.
+    func readInput(hasHungUp: Bool) {
+        guard isReading || hasHungUp else { return }
+        let buffer = loop.poller.readBuffer
+        while let reader {
+            let count = recv(descriptor, buffer.baseAddress, buffer.count, 0)
+            if count < 0, errno == EAGAIN || errno == EINTR { return }
+            guard count > 0 else { return close(wasReset: count < 0) }
+            reader.receive(UnsafeRawBufferPointer(rebasing: buffer[..<count]))
+            guard hasHungUp else { return }
+        }
+    }
+
+    // MARK: The end
+
+    /// Calls `action` when the connection has closed, even if the socket has moved to a channel by then. A socket has
+    /// only one such action.
+    func whenClosed(_ action: @escaping () -> Void) { onClose = action }
+
+    /// Closes the sending side.
+    func closeOutput() { if reader != nil { shutdown(descriptor, CInt(SHUT_WR)) } }
+
+    func close(wasReset: Bool = false) {
+        guard let reader = detach() else { return }
+        Glibc.close(descriptor)
+        reportEnd(to: reader, wasReset: wasReset)
+    }
+
+    /// Passes the socket to a new channel, and registers that channel and the permit with the loop. When this method
+    /// returns, either the handlers are in the channel's pipeline, or the socket has closed.
+    func moveToChannel(with handlers: [any ChannelHandler]) {
+        guard let reader = detach() else { return }
+        var channel: (any Channel)?
+        do {
+            let opened = try ClientBootstrap(group: loop.eventLoop).withConnectedSocket(descriptor).completedValue()
+            channel = opened
+            let marks = ChannelOptions.Types.WriteBufferWaterMark(
+                low: loop.settings.outboundLowMark, high: loop.settings.outboundHighMark)
+            let options = opened.syncOptions
+            try options?.setOption(.writeBufferWaterMark, value: marks)
+            try options?.setOption(.recvAllocator, value: TransientReceiveAllocator())
+            try options?.setOption(.maxMessagesPerRead, value: 1)
+            if !isReading { try options?.setOption(.autoRead, value: false) }
+            loop.register(opened, permit)
+            for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
+            if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
+        } catch {
+            // A bootstrap that fails closes the descriptor itself.
+            if let channel {
+                _ = loop.removePermit(of: channel)
+                channel.close(promise: nil)
+            }
+            reportEnd(to: reader, wasReset: true)
+        }
+    }
+
+    /// Stops watching the socket, and returns its reader; nil if this has happened before.
+    private func detach() -> (any SocketReader)? {
+        guard let reader = reader.take() else { return nil }
+        loop.poller.remove(descriptor)
+        return reader
+    }
+
+    private func reportEnd(to reader: any SocketReader, wasReset: Bool) {
+        permit.end()
+        onClose.take()?()
+        reader.socketClosed(wasReset: wasReset)
+    }
+}

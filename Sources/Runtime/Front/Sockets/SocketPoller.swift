@@ -1,0 +1,136 @@
+import CEpoll
+import Glibc
+import NIOCore
+import NIOPosix
+
+/// A socket that a ``SocketPoller`` watches.
+protocol PolledSocket: AnyObject {
+    var descriptor: CInt { get }
+
+    /// Called when the socket probably has input. The event may belong to an earlier socket with the same descriptor.
+    ///
+    /// - Parameter hasHungUp: whether the peer has closed its side, or the connection has failed.
+    func readInput(hasHungUp: Bool)
+}
+
+/// Watches the sockets of a loop that have no NIO channel. Confined to its loop, and closed when that loop shuts down.
+///
+/// The sockets are in an epoll instance of their own, which is readable whenever one of them is. NIO watches that
+/// instance through a pipe channel. But NIO reads from every readable descriptor, and an epoll instance cannot be read.
+/// So once NIO has registered the descriptor, the poller replaces the file behind it with an event counter that can
+/// always be read. The registration still refers to the epoll instance (epoll(7), question 6). NIO therefore calls
+/// `channelRead` exactly when a socket is ready.
+final class SocketPoller: ChannelDuplexHandler {
+    typealias InboundIn = ByteBuffer
+    typealias OutboundIn = Never
+
+    /// How many sockets the loop serves in one iteration. The kernel reports the others first in the next iteration.
+    private static let eventLimit = 1_024
+
+    /// The buffer for all reads from the sockets. Its size limits one read.
+    let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: TransientReceiveAllocator.most, alignment: 16)
+    private let events = UnsafeMutablePointer<epoll_event>.allocate(capacity: eventLimit)
+    /// The epoll instance; -1 once it is closed.
+    private var epoll: CInt = -1
+    /// The descriptor that NIO watches and owns.
+    private var watched: CInt = -1
+    private var sockets: [CInt: any PolledSocket] = [:]
+
+    /// Must be called on `eventLoop`.
+    init(on eventLoop: any EventLoop) throws {
+        epoll = try checked(epoll_create1(CInt(EPOLL_CLOEXEC)), "epoll_create1")
+        let counter = try checked(eventfd(0, CInt(EFD_CLOEXEC | EFD_NONBLOCK | EFD_SEMAPHORE)), "eventfd")
+        defer { Glibc.close(counter) }
+        // Each read subtracts 1, so this value lasts forever.
+        try checked(eventfd_write(counter, .max - 1), "eventfd_write")
+        watched = try checked(fcntl(epoll, F_DUPFD_CLOEXEC, 0), "fcntl")
+        let channel = try NIOPipeBootstrap(group: eventLoop)
+            .channelOption(.maxMessagesPerRead, value: 1)
+            .channelOption(.recvAllocator, value: FixedSizeRecvByteBufferAllocator(capacity: 8))
+            .takingOwnershipOfDescriptor(input: watched).completedValue()
+        try channel.pipeline.syncOperations.addHandler(self)
+        try replaceWatchedFile(with: counter)
+    }
+
+    deinit {
+        readBuffer.deallocate()
+        events.deallocate()
+        if epoll >= 0 { Glibc.close(epoll) }
+    }
+
+    private func replaceWatchedFile(with descriptor: CInt) throws {
+        try checked(dup2(descriptor, watched), "dup2")
+        try checked(fcntl(watched, F_SETFD, FD_CLOEXEC), "fcntl")
+    }
+
+    // MARK: Sockets
+
+    /// The sockets of clients.
+    var clientSockets: [BareSocket] { sockets.values.compactMap { $0 as? BareSocket } }
+
+    /// Starts to watch a socket. Fails if the kernel is short of memory.
+    func add(_ socket: any PolledSocket) throws {
+        try checked(control(EPOLL_CTL_ADD, socket.descriptor, isReading: true), "epoll_ctl")
+        sockets[socket.descriptor] = socket
+    }
+
+    /// Sets whether input is reported. A hang-up is always reported.
+    func setReading(_ isReading: Bool, of descriptor: CInt) {
+        _ = control(EPOLL_CTL_MOD, descriptor, isReading: isReading)
+    }
+
+    /// Stops watching a socket. Call it before closing the socket.
+    func remove(_ descriptor: CInt) {
+        _ = control(EPOLL_CTL_DEL, descriptor, isReading: false)
+        sockets[descriptor] = nil
+    }
+
+    private func control(_ operation: CInt, _ descriptor: CInt, isReading: Bool) -> CInt {
+        var event = epoll_event(
+            events: EPOLLRDHUP.rawValue | (isReading ? EPOLLIN.rawValue : 0), data: epoll_data_t(fd: descriptor))
+        return epoll_ctl(epoll, operation, descriptor, &event)
+    }
+
+    // MARK: The pipe channel
+
+    func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        let count = epoll_wait(epoll, events, CInt(Self.eventLimit), 0)
+        for event in UnsafeBufferPointer(start: events, count: max(0, Int(count))) {
+            let socket = sockets[event.data.fd]
+            socket?.readInput(hasHungUp: event.events & ~EPOLLIN.rawValue != 0)
+        }
+    }
+
+    func errorCaught(context: ChannelHandlerContext, error: any Error) {
+        preconditionFailure("the event loop can no longer watch its sockets: \(error)")
+    }
+
+    func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
+        // NIO can remove its registration only if the descriptor refers to the epoll instance again.
+        if epoll >= 0 { try? replaceWatchedFile(with: epoll) }
+        context.close(mode: mode, promise: promise)
+    }
+
+    func channelInactive(context: ChannelHandlerContext) {
+        Glibc.close(epoll)
+        epoll = -1
+    }
+}
+
+/// Returns the result of a system call, or throws its `errno`.
+@discardableResult
+private func checked(_ result: CInt, _ call: String) throws -> CInt {
+    guard result >= 0 else { throw IOError(errnoCode: errno, reason: call) }
+    return result
+}
+
+extension EventLoopFuture where Value == any Channel {
+    /// The channel that a bootstrap has made from an existing descriptor. A bootstrap does this synchronously if it is
+    /// called on the channel's event loop.
+    func completedValue() throws -> any Channel {
+        var result: Result<any Channel, any Error>?
+        assumeIsolated().whenComplete { result = $0 }
+        guard let result else { Swift.preconditionFailure("the bootstrap did not finish synchronously") }
+        return try result.get()
+    }
+}

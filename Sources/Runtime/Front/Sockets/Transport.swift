@@ -1,0 +1,95 @@
+import Glibc
+import NIOCore
+
+/// How a connection reaches its socket. Do not keep a copy, because a bare socket can move to a channel.
+enum Transport {
+    case bare(BareSocket)
+    /// The context belongs to the last handler of the channel.
+    case channel(ChannelHandlerContext)
+
+    /// The address of the other end of the socket.
+    var peer: NetworkAddress? {
+        switch self {
+        case .bare(let socket): socket.peer
+        case .channel(let context): NetworkAddress(context.channel.remoteAddress)
+        }
+    }
+
+    /// The socket's descriptor; nil if it has closed.
+    var descriptor: CInt? {
+        switch self {
+        case .bare(let socket): return socket.reader == nil ? nil : socket.descriptor
+        case .channel(let context):
+            // Avoid `withUnsafeTransportIfAvailable`. It casts to a constrained protocol type, which is many times
+            // slower than the cast below.
+            guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
+            func descriptor(of core: some NIOTransportAccessibleChannelCore) -> CInt? {
+                try? core.withUnsafeTransport { $0 as? CInt }
+            }
+            return descriptor(of: core)
+        }
+    }
+
+    /// False from when the buffered output exceeds the high watermark until it falls below the low watermark.
+    var isWritable: Bool {
+        if case .channel(let context) = self { context.channel.isWritable } else { true }
+    }
+
+    /// The output that the socket has not accepted yet, in bytes.
+    var bufferedBytes: Int {
+        guard case .channel(let context) = self else { return 0 }
+        return (try? context.channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
+    }
+
+    /// Sets a socket option. Does nothing if the socket has closed.
+    func setOption(_ name: CInt, at level: CInt, to value: CInt) {
+        guard let descriptor else { return }
+        var value = value
+        setsockopt(descriptor, level, name, &value, socklen_t(MemoryLayout<CInt>.size))
+    }
+
+    func setReading(_ isReading: Bool) {
+        switch self {
+        case .bare(let socket): socket.setReading(isReading)
+        case .channel(let context):
+            do {
+                try context.channel.syncOptions?.setOption(.autoRead, value: isReading)
+                if isReading { context.read() }
+            } catch {
+                // The channel has just closed; `channelInactive` follows.
+                context.close(promise: nil)
+            }
+        }
+    }
+
+    /// Calls `action` when the socket has accepted all buffered output, or has closed.
+    func afterWrites(_ action: @escaping () -> Void) {
+        guard case .channel(let context) = self else { return action() }
+        // This empty write completes after all earlier writes, even with TLS.
+        context.writeAndFlush(NIOAny(ByteBuffer())).assumeIsolated().whenComplete { _ in action() }
+    }
+
+    /// Calls `action` when the connection has closed.
+    func whenClosed(_ action: @escaping () -> Void) {
+        switch self {
+        case .bare(let socket): socket.whenClosed(action)
+        case .channel(let context): context.channel.closeFuture.assumeIsolated().whenComplete { _ in action() }
+        }
+    }
+
+    /// Closes the sending side.
+    func closeOutput() {
+        switch self {
+        case .bare(let socket): socket.closeOutput()
+        case .channel(let context): context.close(mode: .output, promise: nil)
+        }
+    }
+
+    /// Closes the connection, and drops the buffered output.
+    func close() {
+        switch self {
+        case .bare(let socket): socket.close()
+        case .channel(let context): context.close(promise: nil)
+        }
+    }
+}
