@@ -66,7 +66,8 @@ struct PacedAnnouncementTests {
         _ = bench.ledger.destroyTopic(topic("room"), authorizedBy: nil)
         bench.deliver()
         bench.settle()
-        #expect(announced() == ["set member room s8"])
+        // The second announcement detaches the member from the deleted topic.
+        #expect(announced() == ["set member room s8", "set member room s8"])
         closeMembers()
         bench.create("room", mask: .ownerOnly)
         #expect(announced().contains("remove member room s8"))

@@ -144,8 +144,16 @@ package struct Occupancy {
     }
 
     package func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
-        guard event.isNewUser || event.departedUser != nil else { return }
-        notify(userObservers[event.key.scope.topic], of: .presence(event), &turn)
+        notify(userObservers(of: event), of: .presence(event), &turn)
+    }
+
+    /// The connections that observe a topic's users, if the event adds or removes a user.
+    func userObservers(of event: PresenceEvent) -> ConnectionList? {
+        event.isNewUser || event.departedUser != nil ? userObservers[event.key.scope.topic] : nil
+    }
+
+    func observesUsers(_ connection: ConnectionID, in name: TopicName) -> Bool {
+        userObservers[name]?.contains(connection) ?? false
     }
 
     private func notify(_ connections: ConnectionList?, of notice: Notice, _ turn: inout Turn) {

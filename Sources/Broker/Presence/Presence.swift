@@ -17,6 +17,7 @@ package struct Presence {
     private(set) var counts = AnnouncementCounts<ConnectionID>()
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
+    private var earlierObservers = EarlierObservers()
     /// The member counts that are waiting to be sent. In a topic with many members, clients get the number of members
     /// instead of an event for each join and leave.
     private var owedCounts: [TopicName: Int] = [:]
@@ -75,9 +76,11 @@ package struct Presence {
 
     /// Applies the presence options of a subscription that has just become active. If it replaces a subscription to the
     /// same filter, `before` holds the old options.
+    ///
+    /// - Parameter generation: the generation of the topic; nil if the topic does not exist yet.
     package mutating func subscribed(
         _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
-        _ participant: Participant, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
+        _ participant: Participant, generation: UInt32?, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
     ) {
         guard options != before else { return }
         unsubscribed(filter, before, participant, keepsMember: options == .member, &turn)
@@ -95,7 +98,8 @@ package struct Presence {
             turn.emit(.announce([.remove(departed)]))
         }
         let identity = channel.identity ?? MemberIdentity(user: participant.user, state: [])
-        let entry = PresenceEntry(user: identity.user, since: turn.now.wall, state: identity.state)
+        let entry = PresenceEntry(
+            user: identity.user, since: turn.now.wall, state: identity.state, generation: generation)
         announce(name, entry, participant, &turn)
     }
 
@@ -136,7 +140,7 @@ package struct Presence {
         _ name: TopicName, _ state: [UInt8], _ reference: RequestReference, _ participant: Participant,
         _ turn: inout Turn
     ) {
-        guard let entry = members[participant.connection]?[name] else {
+        guard var entry = members[participant.connection]?[name] else {
             let refusal = Refusal.invalidMessage(
                 "you are not a member of \"\(name)\": subscribe to it with \"presence\": true first")
             return turn.refuse(refusal, participant.connection, reference)
@@ -151,7 +155,8 @@ package struct Presence {
         guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
             return turn.refuse(.rateLimited, participant.connection, reference)
         }
-        announce(name, PresenceEntry(user: entry.user, since: entry.since, state: state), participant, &turn)
+        entry.state = state
+        announce(name, entry, participant, &turn)
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
@@ -167,8 +172,40 @@ package struct Presence {
     package mutating func userChanged(_ participant: Participant, from previous: String, _ turn: inout Turn) {
         for (name, entry) in (members[participant.connection] ?? [:]).sorted(by: { $0.key < $1.key })
         where entry.user == previous {
-            let renamed = PresenceEntry(user: participant.user, since: entry.since, state: entry.state)
+            var renamed = entry
+            renamed.user = participant.user
             announce(name, renamed, participant, &turn)
+        }
+    }
+
+    /// Called for a subscription that outlives the deletion of its topic, and now waits for the next topic.
+    mutating func outlived(_ topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
+        let (name, connection) = (topic.name, participant.connection)
+        if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
+            earlierObservers.insert(connection, of: name, generation: topic.generation)
+        }
+        moveMember(participant, of: name, to: nil, &turn)
+    }
+
+    /// Moves a member's entry to another generation of its topic. Does nothing if the connection is not a member.
+    ///
+    /// - Parameter generation: nil if the member waits for the topic to be created.
+    mutating func moveMember(
+        _ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn
+    ) {
+        guard var entry = members[participant.connection]?[name], entry.generation != generation else { return }
+        entry.generation = generation
+        announce(name, entry, participant, &turn)
+    }
+
+    /// Reports an event of a deleted topic, but only to the connections that have observed this topic.
+    func formerMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        guard let generation = event.entry.generation else { return }
+        let name = event.key.scope.topic
+        var candidates = occupancy.userObservers(of: event).map(Array.init) ?? []
+        if event.count <= settings.listedMembers, let observers = observers[name] { candidates += observers }
+        for connection in candidates where earlierObservers.contains(connection, of: name, generation: generation) {
+            turn.emit(.notify(connection, .presence(event)))
         }
     }
 
@@ -232,6 +269,7 @@ package struct Presence {
         _ turn: inout Turn
     ) {
         unsubscribed(filter, old.presence, participant, &turn)
+        if let name = filter.exact { earlierObservers.remove(participant.connection, of: name) }
         changeOccupancy(filter, of: participant.connection, at: address, from: old.occupancy, to: [], &turn)
     }
 
@@ -280,7 +318,7 @@ package struct Presence {
     ///
     /// - Returns: false if the user is typing in too many topics, or starts too often.
     package mutating func startTyping(
-        _ name: TopicName, _ state: [UInt8], _ participant: Participant, _ turn: inout Turn
+        _ name: TopicName, generation: UInt32, _ state: [UInt8], _ participant: Participant, _ turn: inout Turn
     ) -> Bool {
         let (connection, session) = (participant.connection, participant.session)
         let own = typists[connection]?.topics ?? [:]
@@ -293,7 +331,7 @@ package struct Presence {
         typists[connection, default: Typist(session: session)].topics[name] = turn.now.monotonic
         guard own[name] == nil else { return true }
         typistsOfTopics[name].append(connection)
-        let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: state)
+        let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: state, generation: generation)
         turn.emit(.announce([.set(PresenceKey(.typing, in: name, connection: session), entry)]))
         turn.schedule(.typing(connection, name), at: turn.now.monotonic + settings.typingLimit)
         return true
@@ -320,8 +358,8 @@ package struct Presence {
     /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once. Call it after
     /// the topic's subscriptions have ended.
     ///
-    /// Presence entries have no generation. If these departures waited, whoever creates a topic with the same name
-    /// would see the old members and their states.
+    /// Older nodes do not know the generation of a presence entry. If these departures waited, whoever creates a topic
+    /// with the same name would see the old members and their states on those nodes.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)

@@ -15,10 +15,12 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
-        guard authorize(.write, name, reference, sessionIndex, &turn) != nil else { return }
+        guard let topic = authorize(.write, name, reference, sessionIndex, &turn) else { return }
+        let generation = topics[topic].definition.generation
         if !isTyping {
             presence.stopTyping(name, connection, &turn)
-        } else if !presence.startTyping(name, state, sessions[sessionIndex].participant, &turn) {
+        } else if !presence.startTyping(name, generation: generation, state, sessions[sessionIndex].participant, &turn)
+        {
             return turn.refuse(.rateLimited, connection, reference)
         }
         turn.answer(.typingNoted(name), connection, reference)
@@ -33,6 +35,7 @@ extension Shard {
         applyTopicChanges(&turn)
         for event in events {
             switch event.key.scope.kind {
+            case .member where isOfOtherGeneration(event): presence.formerMemberChanged(event, &turn)
             case .member: presence.memberChanged(event, &turn)
             case .subscribers: presence.subscriberCountChanged(event.key.scope.topic, to: event.count, &turn)
             case .typing: typingChanged(event, &turn)
@@ -43,9 +46,15 @@ extension Shard {
         }
     }
 
+    /// Whether an event belongs to another topic with the same name. The topic can be replaced while the event waits in
+    /// this loop's queue.
+    private func isOfOtherGeneration(_ event: PresenceEvent) -> Bool {
+        event.entry.isOfOtherGeneration(than: topics[event.key.scope.topic]?.definition.generation)
+    }
+
     private func typingChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
-        guard let topic = topics.index(of: name) else { return }
+        guard let topic = topics.index(of: name), !isOfOtherGeneration(event) else { return }
         for connection in presence.typingObservers(of: name) {
             guard let sessionIndex = sessions.index(of: connection),
                 sessions[sessionIndex].name != event.key.connection,
@@ -98,7 +107,9 @@ extension Shard {
         // A session can subscribe to a topic that does not exist yet. It may then list the topic's members, so ignore
         // `checked`, which would refuse an unknown topic.
         switch isWaiting(sessionIndex, for: name) ? result : checked {
-        case .success(let list): turn.answer(.presence(name, list), connection, reference)
+        case .success(let list):
+            let current = list.limited(to: topics[name]?.definition.generation)
+            turn.answer(.presence(name, current), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         }
         startReads(sessionIndex, &turn)

@@ -54,11 +54,12 @@ extension Shard {
             task.filter, cursors: [(name, summary(of: start, topic, for: task))], recovered: missed == 0, missed: missed
         )
         turn.answer(reply, task.connection, task.reference)
+        let generation = topics[topic].definition.generation
         presence.subscribed(
-            task.filter, task.presence, before: before, sessions[sessionIndex].participant, channel: task.channel,
+            task.filter, task.presence, before: before, sessions[sessionIndex].participant, generation: generation,
+            channel: task.channel,
             &turn)
         if task.responds {
-            let generation = topics[topic].definition.generation
             requests.activateResponder(name, generation: generation, sessions[sessionIndex].participant, &turn)
         } else {
             requests.unregisterResponder(name, sessions[sessionIndex].participant, &turn)

@@ -45,7 +45,8 @@ extension Shard {
         let reply = Reply.subscribed(task.filter, cursors: [(name, Cursor())], recovered: true, missed: 0)
         turn.answer(reply, task.connection, task.reference)
         presence.subscribed(
-            task.filter, task.presence, before: before, sessions[sessionIndex].participant, channel: task.channel,
+            task.filter, task.presence, before: before, sessions[sessionIndex].participant, generation: nil,
+            channel: task.channel,
             &turn)
     }
 
@@ -64,9 +65,11 @@ extension Shard {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
             if let refusal = readRefusal(sessionIndex, topic) {
                 endFeed(sessionIndex, topic, because: refusal, &turn)
-            } else if sessions[sessionIndex].feeds[topic] == nil {
-                followFromBeginning(sessionIndex, topic, &turn)
+                continue
             }
+            let generation = topics[topic].definition.generation
+            presence.moveMember(sessions[sessionIndex].participant, of: name, to: generation, &turn)
+            if sessions[sessionIndex].feeds[topic] == nil { followFromBeginning(sessionIndex, topic, &turn) }
         }
     }
 

@@ -244,7 +244,8 @@ extension Shard {
         sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
         if sessions[sessionIndex].isCongested { topicWork.countUnreadTopics(cursors.count, of: connection) }
-        presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
+        presence.subscribed(
+            task.filter, task.presence, before: before, sessions[sessionIndex].participant, generation: nil, &turn)
     }
 
     /// Called after the reply to a wildcard subscription has been sent. Starts to deliver the messages of one matching

@@ -85,7 +85,10 @@ extension Shard {
         rowDeletions.tableEnded(name, &sessions, &turn)
         for sessionIndex in topics[topic].followerSessions {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
-            if waitsForTopic == true { wait(for: name, sessionIndex, &turn) }
+            if waitsForTopic == true {
+                wait(for: name, sessionIndex, &turn)
+                presence.outlived(topics[topic].definition, sessions[sessionIndex].participant, &turn)
+            }
             if waitsForTopic == false {
                 endFeed(sessionIndex, topic, because: .topicUnknown(name), &turn)
             } else {

@@ -3,7 +3,14 @@ import Model
 /// Which clients are present and which are typing. Each node announces this for its own clients.
 ///
 /// A peer's announcements are kept as long as the peer is considered alive.
+///
+/// Announcements are in no journal, so they can overtake a change to their topic, such as making it private. To prevent
+/// a leak, an entry that readers can see carries the ``TopicVersion`` that its node knew. This node holds the entry
+/// back until its own registry has reached that version. It removes the entries of a topic when the topic is deleted.
 package struct PresenceAnnouncements {
+    /// Returns the registry's entry for a topic name; nil if no topic has had this name.
+    package typealias TopicLookup = (TopicName) -> TopicEntry?
+
     private let node: NodeID
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
@@ -21,8 +28,9 @@ package struct PresenceAnnouncements {
     package var version: UInt64 { local.version }
 
     /// Applies presence changes of this node's clients.
-    package mutating func announce(_ changes: [PresenceChange]) -> [PresenceShift] {
-        changes.compactMap { change in
+    package mutating func announce(_ changes: [PresenceChange], topics: TopicLookup) -> [PresenceShift] {
+        changes.compactMap { announced in
+            let change = announced.withTopicVersion(topics)
             let previous = local.set[change.key]
             guard let (what, entry) = local.apply(change) else { return nil }
             return shift(what, change.key, entry, replacing: previous, of: node)
@@ -72,20 +80,22 @@ package struct PresenceAnnouncements {
 
     /// Applies the changes that a peer has made since version `base`. Ignores them if this node's copy of the peer's
     /// presence set is at another version.
-    package mutating func merge(_ changes: [PresenceChange], base: UInt64, from peer: NodeID) -> [PresenceShift] {
+    package mutating func merge(
+        _ changes: [PresenceChange], base: UInt64, from peer: NodeID, topics: TopicLookup
+    ) -> [PresenceShift] {
         guard let following = peers[peer]?.apply(changes, base: base) else { return [] }
-        return apply(following, of: peer)
+        return applyOrHold(following, of: peer, topics: topics)
     }
 
     /// Handles one part of a peer's presence set, when the peer sends the whole set in several parts. After the last
     /// part, the new set replaces this node's old copy.
     package mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool,
-        from peer: NodeID
+        from peer: NodeID, topics: TopicLookup
     ) -> [PresenceShift] {
         let changes = peers[peer, default: PeerPresence()]
             .merge(entries, version: version, isFirst: isFirst, isLast: isLast)
-        return apply(changes, of: peer)
+        return applyOrHold(changes, of: peer, topics: topics)
     }
 
     /// Removes all clients of a peer, because the peer is dead or has restarted.
@@ -94,6 +104,22 @@ package struct PresenceAnnouncements {
         // Remove the clients one by one, so that each reported change has the correct remaining count.
         let shifts = apply(gone.map { .remove($0.key) }, of: peer)
         peers[peer] = nil
+        return shifts
+    }
+
+    private mutating func applyOrHold(
+        _ changes: [PresenceChange], of peer: NodeID, topics: TopicLookup
+    ) -> [PresenceShift] {
+        var shifts: [PresenceShift] = []
+        for change in changes {
+            // A change replaces the waiting entry with the same key. Until the new entry is shown, the old one stays.
+            peers[peer]?.discardHeld(change.key)
+            switch change.standing(topics) {
+            case .current: shifts += apply([change], of: peer)
+            case .obsolete: shifts += apply([.remove(change.key)], of: peer)
+            case .early(let entry): peers[peer]?.hold(entry, for: change.key)
+            }
+        }
         return shifts
     }
 
@@ -108,7 +134,8 @@ package struct PresenceAnnouncements {
     private mutating func shift(
         _ what: PresenceEvent.What, _ key: PresenceKey, _ entry: PresenceEntry, replacing previous: PresenceEntry?,
         of node: NodeID
-    ) -> PresenceShift {
+    ) -> PresenceShift? {
+        if what == .updated, key.scope.kind.isShownToReaders, previous?.looksLike(entry) == true { return nil }
         var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
         guard key.scope.kind == .member else { return shift }
         // Count the new entry before removing the old entry. Otherwise, a mere change of state would look as if the
@@ -116,6 +143,41 @@ package struct PresenceAnnouncements {
         if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
         if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
+    }
+
+    // MARK: Changes to topics
+
+    /// Call this after a record has changed the registry. Removes the entries of a deleted topic, and shows the entries
+    /// that have waited for the record.
+    package mutating func registryChanged(by item: Sequenced, topics: TopicLookup) -> [PresenceShift] {
+        var shifts: [PresenceShift] = []
+        var name = item.transition?.name
+        if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
+            shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
+        }
+        // A change that repeats the current settings causes no transition, but entries may be waiting for it.
+        if case .topic(let change) = item.record.body { name = change.name }
+        // After a purge, a node can learn of a deletion without learning the topic's name.
+        if name == nil, case .purge(.forgotten(let fingerprint, _)) = item.record.body {
+            name = peers.values.compactMap { $0.heldName(fingerprint) }.first
+        }
+        guard let name else { return shifts }
+        for peer in peers.filter({ $0.value.isHolding }).keys.sorted() {
+            let held = peers[peer]?.heldChanges(concerning: name) ?? []
+            shifts += applyOrHold(held, of: peer, topics: topics)
+        }
+        return shifts
+    }
+
+    /// Removes the entries that readers can see in a topic, if they belong to `generation` or an earlier one.
+    private mutating func removeEntries(
+        of name: TopicName, through generation: UInt32, topics: TopicLookup
+    ) -> [PresenceShift] {
+        var shifts = announce(local.set.removals(in: name, through: generation), topics: topics)
+        for peer in peers.keys.sorted() {
+            shifts += apply(peers[peer]?.set.removals(in: name, through: generation) ?? [], of: peer)
+        }
+        return shifts
     }
 
     // MARK: All clients
@@ -162,7 +224,40 @@ package struct PresenceShift: Sendable {
     package var departedUser: String?
 }
 
+extension TopicName {
+    /// The topic whose permissions decide who may read this one.
+    var governingTopic: TopicName { deadLetterSource ?? self }
+}
+
 extension PresenceChange {
+    /// How a change relates to this node's registry.
+    fileprivate enum Standing {
+        case current
+        /// The entry belongs to a deleted topic.
+        case obsolete
+        /// The entry's node knew a change to the topic that this node has not received yet.
+        case early(PresenceEntry)
+    }
+
+    fileprivate func standing(_ topics: PresenceAnnouncements.TopicLookup) -> Standing {
+        guard case .set(let key, let entry) = self, key.scope.kind.isShownToReaders else { return .current }
+        let (name, governing) = (key.scope.topic, key.scope.topic.governingTopic)
+        let topic = topics(name)
+        if let generation = entry.generation, generation <= topic?.ended ?? 0 { return .obsolete }
+        if entry.isOfOtherGeneration(than: topic?.live?.generation) { return .early(entry) }
+        let isReached = entry.topicVersion?.isReached(by: governing == name ? topic : topics(governing)) ?? true
+        return isReached ? .current : .early(entry)
+    }
+
+    /// Adds what this node knows about the topic to a change of one of its own clients. If the entry's topic has been
+    /// deleted in the meantime, returns a removal instead.
+    fileprivate func withTopicVersion(_ topics: PresenceAnnouncements.TopicLookup) -> PresenceChange {
+        guard case .set(let key, var entry) = self, key.scope.kind.isShownToReaders else { return self }
+        if case .obsolete = standing(topics) { return .remove(key) }
+        entry.topicVersion = topics(key.scope.topic.governingTopic).map(TopicVersion.init(of:))
+        return .set(key, entry)
+    }
+
     /// Adapts the change for a peer whose wire format version is `version`.
     ///
     /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The change
@@ -186,5 +281,7 @@ extension PresenceKey {
 }
 
 extension PresenceEntry {
-    fileprivate var wireSize: Int { user.utf8.count + state.count + 12 }
+    fileprivate var wireSize: Int {
+        user.utf8.count + state.count + 18 + (topicVersion == nil ? 0 : TopicVersion.maximumSize)
+    }
 }

@@ -37,6 +37,16 @@ struct PresenceSet: Equatable {
         }.sorted { $0.key < $1.key }
     }
 
+    /// The changes that remove the members and typing users of a topic's generation and of all earlier ones.
+    func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
+        [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
+            let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in
+                entry.generation.map { $0 <= generation } ?? false
+            }
+            return old.keys.sorted().map { .remove(PresenceKey(kind, in: name, connection: $0)) }
+        }
+    }
+
     /// The changes that turn this set into another one.
     func changes(to other: PresenceSet) -> [PresenceChange] {
         let gone = sorted.filter { other[$0.key] == nil }.map { PresenceChange.remove($0.key) }
@@ -80,8 +90,14 @@ struct PeerPresence {
     private(set) var set = PresenceSet()
     /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
+    /// The entries that wait for a change to a topic, by the name of that topic. They are not in `set` yet.
+    private var held: [TopicName: [PresenceKey: PresenceEntry]] = [:]
+    private var heldCount = 0
+    /// The keys of `held`, by their fingerprints.
+    private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries that are kept for one peer. Further entries are ignored.
+    /// The maximum number of presence entries that are kept for one peer. As many again may wait for changes to
+    /// topics. Further entries are ignored.
     static let entryLimit = 524_288
 
     /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
@@ -108,6 +124,37 @@ struct PeerPresence {
         guard isLast, let whole = coming else { return [] }
         coming = nil
         self.version = version
+        (held, heldCount, heldNames) = ([:], 0, [:])
         return set.changes(to: whole)
+    }
+
+    // MARK: Entries that wait for a change to a topic
+
+    var isHolding: Bool { heldCount > 0 }
+
+    mutating func hold(_ entry: PresenceEntry, for key: PresenceKey) {
+        guard heldCount < Self.entryLimit else { return }
+        let name = key.scope.topic.governingTopic
+        if held[name] == nil { heldNames[TopicFingerprint(name)] = name }
+        if held[name, default: [:]].updateValue(entry, forKey: key) == nil { heldCount += 1 }
+    }
+
+    mutating func discardHeld(_ key: PresenceKey) {
+        guard isHolding else { return }
+        let name = key.scope.topic.governingTopic
+        guard held[name]?.removeValue(forKey: key) != nil else { return }
+        heldCount -= 1
+        guard held[name]?.isEmpty == true, let index = held.index(forKey: name) else { return }
+        // The stored name can be another Unicode spelling, with another fingerprint.
+        heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
+    }
+
+    /// The name of the topic with this fingerprint, if entries wait for it.
+    func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
+
+    /// The waiting entries that a change to this topic may concern, sorted by key.
+    func heldChanges(concerning name: TopicName) -> [PresenceChange] {
+        let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
+        return changes.sorted { $0.key < $1.key }.map { .set($0.key, $0.value) }
     }
 }

@@ -33,6 +33,9 @@ package protocol ReplicaLedger: AnyObject {
     /// The current registry: the replicated metadata of the cluster.
     var registry: Registry { get }
 
+    /// The registry's entry for one topic name; nil if no topic has had this name.
+    func topicEntry(_ name: TopicName) -> TopicEntry?
+
     /// The last accepted offset of a partition in a memory topic. Returns nil if this node does not know the topic, or
     /// knows only a different generation of it. A topic gets a new generation each time it is created.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
@@ -42,6 +45,9 @@ package protocol ReplicaLedger: AnyObject {
 }
 
 extension ReplicaLedger {
+    /// The default for ledgers that do not share their registry with other threads.
+    package func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
+
     /// Passes records from peers to the sequencer. The records are then synced without delay.
     package func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
         admit(records, isSyncDeferred: false)

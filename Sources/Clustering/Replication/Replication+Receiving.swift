@@ -159,10 +159,13 @@ extension Replication {
         // Ignore presence from a peer that is not considered alive. No later event would report that peer as dead, so
         // its clients would appear present forever.
         case .presence(let base, let changes):
-            if living.contains(peer) { report(presence.merge(changes, base: base, from: peer), in: &turn) }
+            guard living.contains(peer) else { return }
+            let shifts = presence.merge(changes, base: base, from: peer, topics: turn.ledger.topicEntry)
+            report(shifts, in: &turn)
         case .presenceSet(let version, let isFirst, let isLast, let entries):
             guard living.contains(peer) else { return }
-            let shifts = presence.merge(entries, version: version, isFirst: isFirst, isLast: isLast, from: peer)
+            let shifts = presence.merge(
+                entries, version: version, isFirst: isFirst, isLast: isLast, from: peer, topics: turn.ledger.topicEntry)
             report(shifts, in: &turn)
         case .peerMessage(let loop, let bytes): turn.effects.append(.peerMessage(loop: loop, bytes, from: peer))
         case .repair(let run): lanes[index].reads.repair(run)

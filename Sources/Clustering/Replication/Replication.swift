@@ -127,14 +127,18 @@ package struct Replication {
     /// node's own records and records from peers.
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
-        let end = tail.end
+        let (end, presenceVersion) = (tail.end, presence.version)
         for entry in batch {
             if let transition = entry.transition { publishedTopics.apply(transition) }
+            if entry.record.slot == .system {
+                let shifts = presence.registryChanged(by: entry, topics: turn.ledger.topicEntry)
+                report(shifts, in: &turn)
+            }
             guard entry.record.origin == own else { continue }
             tail.append(entry)
             publishedTopics.published(entry.record)
         }
-        if tail.end > end { flush(in: &turn) }
+        if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
     }
 
     /// Reports that everything up to a local sequence number is synced.
@@ -161,8 +165,9 @@ package struct Replication {
 
     /// Announces presence changes of this node's clients.
     package mutating func announced(_ changes: [PresenceChange], in turn: inout ReplicationTurn) {
-        let shifts = presence.announce(changes)
-        guard !shifts.isEmpty else { return }
+        let version = presence.version
+        let shifts = presence.announce(changes, topics: turn.ledger.topicEntry)
+        guard presence.version > version else { return }
         report(shifts, in: &turn)
         flush(in: &turn)
     }

@@ -15,6 +15,8 @@
 ///   counting clients.
 /// - Version 10: nodes confirm each other's changes to topics; a node sends its client's rights when it opens a durable
 ///   consumer.
+/// - Version 11: presence entries and requests say which generation and which permissions of their topic the sender
+///   knows.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -22,7 +24,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...10)
+    package static let spoken = WireVersions(2...11)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -58,6 +60,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicConfirmations: UInt8 = 10
     /// The first version in which the peer messages of durable consumers contain the rights of clients.
     package static let consumerRights: UInt8 = 10
+    /// The first version in which presence entries and requests say what their sender knows about the topic.
+    package static let topicVersions: UInt8 = 11
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

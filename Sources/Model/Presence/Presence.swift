@@ -37,6 +37,9 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         /// routing, not for clients.
         case sharingConsumer = 20
 
+        /// Whether the topic's readers see the entries of this kind.
+        package var isShownToReaders: Bool { self == .member || self == .typing }
+
         /// The first version of the node-to-node protocol that supports this kind of presence.
         package var needs: UInt8 {
             switch self {
@@ -61,16 +64,33 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
 /// The data of a presence entry.
 package struct PresenceEntry: Equatable, Sendable {
     /// The user's name; empty for an anonymous user.
-    package let user: String
+    package var user: String
     package let since: WallTime
     /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
     /// member: its encoded address, plus any group options.
-    package let state: [UInt8]
+    package var state: [UInt8]
+    /// For a topic member, a typing user or a responder: the generation of the topic to which the entry belongs. It is
+    /// nil if a member waits for its topic to be created, or if the entry comes from an older node.
+    package var generation: UInt32?
+    /// For a topic member or a typing user: what the entry's node knew about the topic when it announced the entry.
+    /// Other nodes show the entry only when they know as much.
+    package var topicVersion: TopicVersion?
 
-    package init(user: String, since: WallTime, state: [UInt8] = []) {
+    package init(user: String, since: WallTime, state: [UInt8] = [], generation: UInt32? = nil) {
         self.user = user
         self.since = since
         self.state = state
+        self.generation = generation
+    }
+
+    /// Whether the entry belongs to another topic with the same name.
+    ///
+    /// - Parameter current: the topic's current generation; nil if the topic does not exist.
+    package func isOfOtherGeneration(than current: UInt32?) -> Bool { generation != nil && generation != current }
+
+    /// Whether clients see no difference between two entries.
+    package func looksLike(_ other: PresenceEntry) -> Bool {
+        user == other.user && since == other.since && state == other.state
     }
 
     /// Creates an entry of the kind ``PresenceScope/Kind/subscribers``. `since` is when the number last changed.
@@ -163,5 +183,15 @@ package struct PresenceList: Equatable, Sendable {
         self.count = count
         self.userCount = userCount
         self.subscribers = subscribers
+    }
+
+    /// Returns the list without the members of other topics with the same name.
+    ///
+    /// - Parameter generation: the topic's current generation; nil if the topic does not exist.
+    package func limited(to generation: UInt32?) -> PresenceList {
+        let kept = members.filter { !$0.entry.isOfOtherGeneration(than: generation) }
+        guard kept.count < members.count else { return self }
+        return PresenceList(
+            members: kept, count: kept.count, userCount: Set(kept.map(\.entry.user)).count, subscribers: subscribers)
     }
 }

@@ -337,6 +337,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package var registry: Registry { shared.read { $0.registry } }
 
+    package func topicEntry(_ name: TopicName) -> TopicEntry? { shared.read { $0.registry.entry(name) } }
+
     package func highWatermark(of memoryPartition: MemoryPartition) -> UInt64? {
         shared.read { $0.highWatermark(of: memoryPartition.topic, memoryPartition.partition) }
     }

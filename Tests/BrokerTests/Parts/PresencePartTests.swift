@@ -15,9 +15,9 @@ struct PresencePartTests {
     func members() {
         var presence = Presence(settings: ShardSettings())
         var turn = Turn()
-        presence.subscribed(filter("room"), .member, before: .none, Participant(1), &turn)
-        presence.subscribed(filter("room"), .member, before: .member, Participant(1), &turn)
-        presence.subscribed(filter("room"), .observer, before: .none, Participant(2), &turn)
+        presence.subscribed(filter("room"), .member, before: .none, Participant(1), generation: 1, &turn)
+        presence.subscribed(filter("room"), .member, before: .member, Participant(1), generation: 1, &turn)
+        presence.subscribed(filter("room"), .observer, before: .none, Participant(2), generation: 1, &turn)
         #expect(turn.words == ["set member room s1"] && presence.announcedCount == 1)
         presence.memberChanged(event(.joined, "s9", count: 2), &turn)
         #expect(turn.words.dropFirst() == ["1 joined room s9", "2 joined room s9"])
@@ -31,7 +31,7 @@ struct PresencePartTests {
         (settings.presencesPerConnection, settings.presences) = (1, 2)
         var presence = Presence(settings: settings)
         var turn = Turn()
-        presence.subscribed(filter("room"), .member, before: .none, Participant(1), &turn)
+        presence.subscribed(filter("room"), .member, before: .none, Participant(1), generation: 1, &turn)
         let (own, other) = (ConnectionID.number(1), ConnectionID.number(2))
         #expect(presence.refusal(of: filter("room"), .member, own, announced: 2) == nil, "it is one already")
         #expect(presence.refusal(of: filter("hall"), .member, own, announced: 1) == .presenceLimit(1))
@@ -46,7 +46,7 @@ struct PresencePartTests {
         settings.listedMembers = 1
         var presence = Presence(settings: settings)
         var turn = Turn()
-        presence.subscribed(filter("room"), .observer, before: .none, Participant(1), &turn)
+        presence.subscribed(filter("room"), .observer, before: .none, Participant(1), generation: 1, &turn)
         presence.memberChanged(event(.joined, "s8", count: 2), &turn)
         presence.memberChanged(event(.joined, "s9", count: 3), &turn)
         #expect(turn.words == [] && turn.nextDeadline == .after(settings.presenceCountDelay))
@@ -59,10 +59,10 @@ struct PresencePartTests {
         let settings = ShardSettings()
         var presence = Presence(settings: settings)
         var turn = Turn()
-        #expect(presence.startTyping(room, [], Participant(1), &turn))
+        #expect(presence.startTyping(room, generation: 1, [], Participant(1), &turn))
         #expect(turn.words == ["set typing room s1"])
         var later = Turn(after: .seconds(5))
-        #expect(presence.startTyping(room, [], Participant(1), &later))
+        #expect(presence.startTyping(room, generation: 1, [], Participant(1), &later))
         var due = Turn(after: settings.typingLimit)
         presence.typingIsDue(.number(1), room, &due)
         #expect(later.words == [] && due.words == [] && due.nextDeadline == .after(.seconds(5) + settings.typingLimit))
@@ -75,7 +75,7 @@ struct PresencePartTests {
     func typingEnds() {
         var presence = Presence(settings: ShardSettings())
         var turn = Turn()
-        for name in ["room", "hall"] { _ = presence.startTyping(topic(name), [], Participant(1), &turn) }
+        for name in ["room", "hall"] { _ = presence.startTyping(topic(name), generation: 1, [], Participant(1), &turn) }
         presence.topicEnded(room, &turn)
         presence.closed(.number(1), &turn)
         presence.closed(.number(1), &turn)
@@ -88,7 +88,7 @@ struct PresencePartTests {
         for (seconds, starts) in [(0, 50), (1, 10)] {
             var turn = Turn(after: .seconds(seconds))
             for _ in 0..<100 {
-                _ = presence.startTyping(room, [], Participant(1), &turn)
+                _ = presence.startTyping(room, generation: 1, [], Participant(1), &turn)
                 presence.stopTyping(room, .number(1), &turn)
             }
             #expect(turn.words.count == 2 * starts)

@@ -89,6 +89,8 @@ struct PresenceAnnouncementsTests {
 
     init() throws { topic = try TopicName("room") }
 
+    private func noTopics(_ name: TopicName) -> TopicEntry? { nil }
+
     private func set(_ connection: String) -> PresenceChange {
         .set(
             PresenceKey(.member, in: topic, connection: connection),
@@ -101,9 +103,11 @@ struct PresenceAnnouncementsTests {
     ) -> [PresenceShift] {
         sender.items(after: receiver.version(of: node), in: WireVersions.spoken.highest).flatMap { item in
             switch item {
-            case .presence(let base, let changes): return receiver.merge(changes, base: base, from: node)
+            case .presence(let base, let changes):
+                return receiver.merge(changes, base: base, from: node, topics: noTopics)
             case .presenceSet(let version, let isFirst, let isLast, let entries):
-                return receiver.merge(entries, version: version, isFirst: isFirst, isLast: isLast, from: node)
+                return receiver.merge(
+                    entries, version: version, isFirst: isFirst, isLast: isLast, from: node, topics: noTopics)
             default:
                 Issue.record("\(item) does not announce presence")
                 return []
@@ -114,10 +118,10 @@ struct PresenceAnnouncementsTests {
     @Test("send the full set first and then only changes, and are dropped with their node")
     func peers() {
         var (left, right) = (PresenceAnnouncements(node: first), PresenceAnnouncements(node: second))
-        _ = right.announce([set("z")])
-        #expect(left.announce([set("a"), set("b"), set("a")]).map(\.count) == [1, 2])
+        _ = right.announce([set("z")], topics: noTopics)
+        #expect(left.announce([set("a"), set("b"), set("a")], topics: noTopics).map(\.count) == [1, 2])
         #expect(tell(&right, left, of: first).map(\.count) == [2, 3])
-        _ = left.announce([.remove(PresenceKey(.member, in: topic, connection: "a"))])
+        _ = left.announce([.remove(PresenceKey(.member, in: topic, connection: "a"))], topics: noTopics)
         #expect(tell(&right, left, of: first).map(\.what) == [.left])
         #expect(right.version(of: first) == left.version)
         let place = PresenceScope(kind: .member, topic: topic)
@@ -129,16 +133,16 @@ struct PresenceAnnouncementsTests {
     @Test("are ignored if they are not based on the version that the receiver has")
     func order() {
         var right = PresenceAnnouncements(node: second)
-        #expect(right.merge([set("a")], base: 0, from: first).isEmpty)
-        _ = right.merge([], version: 4, isFirst: true, isLast: true, from: first)
-        #expect(right.merge([set("a")], base: 5, from: first).isEmpty)
-        #expect(right.merge([set("a")], base: 4, from: first).count == 1)
+        #expect(right.merge([set("a")], base: 0, from: first, topics: noTopics).isEmpty)
+        _ = right.merge([], version: 4, isFirst: true, isLast: true, from: first, topics: noTopics)
+        #expect(right.merge([set("a")], base: 5, from: first, topics: noTopics).isEmpty)
+        #expect(right.merge([set("a")], base: 4, from: first, topics: noTopics).count == 1)
     }
 
     @Test("are confirmed once, when every peer has their version")
     func confirmed() {
         var left = PresenceAnnouncements(node: first)
-        _ = left.announce([set("a")])
+        _ = left.announce([set("a")], topics: noTopics)
         left.awaitConfirmation(loop: 0, id: 7)
         #expect(left.takeConfirmed(through: 0).isEmpty && left.hasUnconfirmed)
         #expect(left.takeConfirmed(through: 1).map(\.id) == [7] && !left.hasUnconfirmed)

@@ -12,9 +12,9 @@ struct PresenceOrderTests {
             (PresenceKey(.subscribers, in: topic, connection: "0"), PresenceEntry(subscribers: 1, since: time)),
         ]
         var presence = PresenceAnnouncements(node: NodeID(rawValue: 1))
-        let arrivals = presence.merge(entries, version: 2, isFirst: true, isLast: true, from: peer)
+        let arrivals = presence.merge(entries, version: 2, isFirst: true, isLast: true, from: peer) { _ in nil }
         #expect(arrivals.map(\.key.scope.kind) == [.subscribers, .member])
-        let departures = presence.merge([], version: 4, isFirst: true, isLast: true, from: peer)
+        let departures = presence.merge([], version: 4, isFirst: true, isLast: true, from: peer) { _ in nil }
         #expect(departures.map(\.key.scope.kind) == [.member, .subscribers])
     }
 }

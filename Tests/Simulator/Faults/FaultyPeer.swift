@@ -115,7 +115,9 @@ package struct FaultyPeer {
 
     private func presence() -> PresenceChange {
         let key = PresenceKey(pick([.member, .typing, .responder]), in: pick(topics), connection: pick(["", "c"]))
-        let entry = PresenceEntry(user: "", since: WallTime(milliseconds: pick([0, .max])), state: [])
+        var entry = PresenceEntry(user: "", since: WallTime(milliseconds: pick([0, .max])), state: [])
+        entry.generation = pick([nil, 1, 2, .max])
+        entry.topicVersion = pick([nil, TopicVersion(of: TopicEntry(name: key.scope.topic, ended: generation()))])
         return pick([.set(key, entry), .remove(key)])
     }
 

@@ -71,14 +71,16 @@ extension LaneItem {
             writer.u8(14)
             writer.memoryPartition(memoryPartition)
         case .presence(let base, let changes):
-            writer.u8(15)
+            let hasVersions = version >= WireVersions.topicVersions
+            writer.u8(hasVersions ? 24 : 15)
             writer.varint(base)
-            writer.list(changes) { $0.change($1) }
-        case .presenceSet(let version, let isFirst, let isLast, let entries):
-            writer.u8(16)
-            writer.varint(version)
+            writer.list(changes) { $0.change($1, hasVersions: hasVersions) }
+        case .presenceSet(let setVersion, let isFirst, let isLast, let entries):
+            let hasVersions = version >= WireVersions.topicVersions
+            writer.u8(hasVersions ? 25 : 16)
+            writer.varint(setVersion)
             writer.u8((isFirst ? 1 : 0) | (isLast ? 2 : 0))
-            writer.list(entries) { $0.change(.set($1.key, $1.entry)) }
+            writer.list(entries) { $0.change(.set($1.key, $1.entry), hasVersions: hasVersions) }
         case .peerMessage(let loop, let bytes):
             writer.u8(18)
             writer.varint(UInt64(loop))
@@ -97,7 +99,8 @@ extension LaneItem {
     }
 
     static func decode(from reader: inout ByteReader) throws(FormatError) -> LaneItem {
-        switch try reader.u8() {
+        let kind = try reader.u8()
+        switch kind {
         case 1:
             let epoch = Epoch(rawValue: try reader.u64())
             return .start(try VersionVector.decode(from: &reader), epoch: epoch)
@@ -135,12 +138,13 @@ extension LaneItem {
             guard from >= 1, from <= to else { throw .invalid("lost offsets") }
             return .lost(memoryPartition, from...to)
         case 14: return .fetched(try reader.memoryPartition())
-        case 15: return .presence(base: try reader.ordinal(), try reader.changes())
-        case 16:
+        case 15, 24: return .presence(base: try reader.ordinal(), try reader.changes(hasVersions: kind == 24))
+        case 16, 25:
             let (version, flags) = (try reader.ordinal(), try reader.u8())
             guard flags <= 3 else { throw .invalid("presence flags") }
             return .presenceSet(
-                version: version, isFirst: flags & 1 != 0, isLast: flags & 2 != 0, try reader.entries())
+                version: version, isFirst: flags & 1 != 0, isLast: flags & 2 != 0,
+                try reader.entries(hasVersions: kind == 25))
         case 18:
             let loop = try reader.count(upTo: maximumEntries)
             return .peerMessage(loop: loop, Array(try reader.lengthPrefixed()))
@@ -153,7 +157,7 @@ extension LaneItem {
             return .record(record.with(.message(message.withFormer(former))))
         case 21: return .clock(WallTime(milliseconds: Int64(clamping: try reader.varint())))
         case 23: return .deferSync
-        case let kind: throw .invalid("lane item kind \(kind)")
+        default: throw .invalid("lane item kind \(kind)")
         }
     }
 }
@@ -184,7 +188,8 @@ extension ByteWriter {
         }
     }
 
-    fileprivate mutating func change(_ change: PresenceChange) {
+    /// - Parameter hasVersions: whether an entry includes the generation and the version of its topic.
+    fileprivate mutating func change(_ change: PresenceChange, hasVersions: Bool) {
         let key = change.key
         switch change {
         case .set(_, let entry):
@@ -194,6 +199,10 @@ extension ByteWriter {
             string(entry.user)
             varint(UInt64(clamping: entry.since.milliseconds))
             lengthPrefixed(entry.state)
+            guard hasVersions else { return }
+            varint(UInt64(entry.generation ?? 0))
+            u8(entry.topicVersion == nil ? 0 : 1)
+            entry.topicVersion?.encode(into: &self)
         case .remove:
             u8(key.scope.kind.rawValue << 1)
             string(key.scope.topic.text)
@@ -231,26 +240,33 @@ extension ByteReader {
         return MemoryPartition(topic: topic, partition: Partition(origin: origin, generation: generation))
     }
 
-    fileprivate mutating func change() throws(FormatError) -> PresenceChange {
+    fileprivate mutating func change(hasVersions: Bool) throws(FormatError) -> PresenceChange {
         let head = try u8()
         guard let kind = PresenceScope.Kind(rawValue: head >> 1) else { throw .invalid("presence kind") }
         let key = PresenceKey(kind, in: try topicName(), connection: try string())
         guard head & 1 == 1 else { return .remove(key) }
         let user = try string()
         guard let since = Int64(exactly: try varint()) else { throw .invalid("presence time") }
-        return .set(
-            key, PresenceEntry(user: user, since: WallTime(milliseconds: since), state: Array(try lengthPrefixed())))
+        var entry = PresenceEntry(user: user, since: WallTime(milliseconds: since), state: Array(try lengthPrefixed()))
+        if hasVersions {
+            let generation = UInt32(try count(upTo: Int(UInt32.max)))
+            entry.generation = generation == 0 ? nil : generation
+            if try count(upTo: 1) == 1 { entry.topicVersion = try TopicVersion.decode(from: &self) }
+        }
+        return .set(key, entry)
     }
 
-    fileprivate mutating func changes() throws(FormatError) -> [PresenceChange] {
+    fileprivate mutating func changes(hasVersions: Bool) throws(FormatError) -> [PresenceChange] {
         var changes: [PresenceChange] = []
-        for _ in 0..<(try count(upTo: LaneItem.maximumEntries)) { changes.append(try change()) }
+        for _ in 0..<(try count(upTo: LaneItem.maximumEntries)) { changes.append(try change(hasVersions: hasVersions)) }
         return changes
     }
 
-    fileprivate mutating func entries() throws(FormatError) -> [(key: PresenceKey, entry: PresenceEntry)] {
+    fileprivate mutating func entries(hasVersions: Bool) throws(FormatError) -> [(
+        key: PresenceKey, entry: PresenceEntry
+    )] {
         var entries: [(key: PresenceKey, entry: PresenceEntry)] = []
-        for change in try changes() {
+        for change in try changes(hasVersions: hasVersions) {
             guard case .set(let key, let entry) = change else { throw .invalid("presence set") }
             entries.append((key, entry))
         }

@@ -1,0 +1,76 @@
+/// How far a node knows the history of one topic name: its deletions, its creation and its changes of settings.
+///
+/// A node sends this along with data that is in no journal. The receiver can then tell whether it has missed a change
+/// that decides who may see the data. The type is a class, so that an optional version has the size of a pointer.
+package final class TopicVersion: Equatable, Sendable {
+    /// The current generation. If the topic does not exist, the last deleted one.
+    private let generation: UInt32
+    /// The stamp of the creation; nil if the topic does not exist.
+    private let creation: Stamp?
+    /// The change that set the current settings; nil if the topic has its initial settings.
+    private let change: Change?
+
+    private struct Change: Comparable {
+        let revision: UInt64
+        let stamp: Stamp
+
+        static func < (left: Change, right: Change) -> Bool {
+            (left.revision, left.stamp) < (right.revision, right.stamp)
+        }
+    }
+
+    private init(generation: UInt32, creation: Stamp?, change: Change?) {
+        self.generation = generation
+        self.creation = creation
+        self.change = change
+    }
+
+    package convenience init(of entry: TopicEntry) {
+        self.init(
+            generation: entry.live?.generation ?? entry.ended,
+            creation: entry.live.map { Stamp(time: $0.created, origin: $0.creator) },
+            change: entry.lastChange.map { Change(revision: $0.revision, stamp: $0.stamp) })
+    }
+
+    /// Whether a registry with this entry has this version or a newer one.
+    ///
+    /// - Parameter entry: nil if the registry does not know the name.
+    package func isReached(by entry: TopicEntry?) -> Bool {
+        if generation <= entry?.ended ?? 0 { return true }
+        guard let own = entry.map(TopicVersion.init(of:)), own.generation == generation, let creation,
+            // Of two concurrent creations, the earlier one wins.
+            let ownCreation = own.creation, ownCreation <= creation
+        else { return false }
+        guard let change else { return true }
+        return own.change.map { $0 >= change } ?? false
+    }
+
+    package static func == (left: TopicVersion, right: TopicVersion) -> Bool {
+        left.generation == right.generation && left.creation == right.creation && left.change == right.change
+    }
+}
+
+extension TopicVersion {
+    /// The maximum size of the encoding, in bytes.
+    package static let maximumSize = 63
+
+    /// Writes the generation, the number of stamps, and then the creation and the change, if there are any.
+    package func encode(into writer: inout ByteWriter) {
+        writer.u32(generation)
+        guard let creation else { return writer.u8(0) }
+        writer.u8(change == nil ? 1 : 2)
+        creation.encode(into: &writer)
+        guard let change else { return }
+        writer.varint(change.revision)
+        change.stamp.encode(into: &writer)
+    }
+
+    package static func decode(from reader: inout ByteReader) throws(FormatError) -> TopicVersion {
+        let (generation, stamps) = (try reader.u32(), try reader.count(upTo: 2))
+        var creation: Stamp?
+        var change: Change?
+        if stamps > 0 { creation = try Stamp.decode(from: &reader) }
+        if stamps > 1 { change = Change(revision: try reader.varint(), stamp: try Stamp.decode(from: &reader)) }
+        return TopicVersion(generation: generation, creation: creation, change: change)
+    }
+}

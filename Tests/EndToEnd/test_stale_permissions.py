@@ -1,0 +1,83 @@
+"""Tests what users can read while nodes disagree about a topic, and afterwards."""
+
+import signal
+
+import pytest
+
+from cluster import Cluster, eventually
+from live import Refused
+from tokens import auth_flags, token
+
+OWNER_ONLY = 127 << 7
+ANN, BOB = (token(name, roles=["user"]) for name in ("ann", "bob"))
+
+
+@pytest.fixture
+def flags(tmp_path):
+    return auth_flags(tmp_path)
+
+
+def is_dead(node, according_to):
+    members = according_to.get("/api/v1/cluster")["members"]
+    return any(each["name"] == node.name and each["state"] == "dead" for each in members)
+
+
+def test_a_former_reader_on_a_stalled_node_gets_no_new_presence_state(flags, connect_client):
+    with Cluster(3, *flags, token=token("root", roles=["admin"])) as cluster:
+        first, second, stalled = cluster
+        owner, member, reader = connect_client(first, ANN), connect_client(second, ANN), connect_client(stalled, BOB)
+        owner.create("room")
+        cluster.await_equal_vectors()
+        for client in (member, reader):
+            client.subscribe("room", presence=True)
+        stalled.process.send_signal(signal.SIGSTOP)
+        try:
+            eventually("the others give up on the node", lambda: is_dead(stalled, first) and is_dead(stalled, second))
+            owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
+            eventually("the change spreads", lambda: second.call("GET", "/api/v1/topics/room", token=BOB)[0] == 403)
+            # The stalled node must now fetch the change from the second node. Presence gets there sooner.
+            first.kill()
+            member.ask("set-presence", topicName="room", state="secret")
+        finally:
+            stalled.process.send_signal(signal.SIGCONT)
+        while (frame := reader.other())["type"] != "unsubscribed":
+            assert "secret" not in str(frame)
+        owner = connect_client(stalled, ANN)
+        eventually("the owner sees the state", lambda: "secret" in str(owner.ask("presence", topicName="room")))
+
+
+def test_the_later_of_two_creators_can_read_nothing_after_the_merge(flags, connect_client):
+    """No acknowledged message is lost, so the owner gets those of both creators."""
+
+    def fill(node, user, text):
+        client = connect_client(node, user)
+        client.create("notes", permission=OWNER_ONLY)
+        client.create("rows", kind="table", permission=OWNER_ONLY)
+        client.publish("notes", text, ack="stored")
+        client.publish("rows", text, key=text, ack="stored")
+        return client
+
+    with Cluster(3, *flags, token=token("root", roles=["admin"])) as cluster:
+        alone, *majority = cluster
+        for node in majority:
+            node.stop()
+        fill(alone, ANN, "from ann")
+        alone.stop()
+        for node in majority:
+            node.start()
+        cluster.await_members(2)
+        client = fill(majority[0], BOB, "from bob")
+        client.subscribe("notes", group="workers", ack=True, ackTimeout=100)
+        client.publish("notes", "unprocessed", ack="stored")
+        letters = "/api/v1/topics/$dead%2Fnotes"
+        eventually("bob has a dead letter", lambda: majority[0].call("GET", letters)[1].get("data", {}).get("messages"))
+        alone.start()
+        cluster.await_members(3)
+        cluster.await_equal_vectors()
+        for node in cluster:
+            ann, bob = connect_client(node, ANN), connect_client(node, BOB)
+            for topic, count in (("notes", 3), ("rows", 2), ("$dead/notes", 1)):
+                assert len(ann.history(topic)) == count
+                for method in ("history", "presence", "subscribe", "destroy-topic"):
+                    with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                        bob.ask(method, topicName=topic)
