@@ -66,6 +66,8 @@ package enum PeerMessage: Sendable {
     /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
         switch self {
+        case .request(let request) where request.permissions != nil: WireVersions.topicVersions
+        case .unanswered(_, .otherPermissions, _): WireVersions.topicVersions
         case .consumer(let message): message.needs
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
@@ -83,6 +85,9 @@ package enum PeerMessage: Sendable {
         case busy = 1
         /// The connection received the request, and then closed or stopped being a responder.
         case gone = 2
+        /// The two event loops disagree about the topic's permissions, because one of them has not received a change
+        /// yet. The connection did not receive the request.
+        case otherPermissions = 3
     }
 }
 
@@ -112,10 +117,13 @@ package struct RoutedRequest: Sendable, Equatable {
     package let timeout: Duration
     /// The request's data: one JSON value, exactly as the requester sent it.
     package let payload: [UInt8]
+    /// The permissions under which the requester was allowed to send the request; nil if the requester's or the
+    /// responder's node is too old to compare them.
+    package let permissions: TopicPermissions?
 
     package init(
         id: RequestID, connection: ConnectionID, session: String, topic: TopicName, user: String, timeout: Duration,
-        payload: [UInt8]
+        payload: [UInt8], permissions: TopicPermissions? = nil
     ) {
         self.id = id
         self.connection = connection
@@ -124,6 +132,7 @@ package struct RoutedRequest: Sendable, Equatable {
         self.user = user
         self.timeout = timeout
         self.payload = payload
+        self.permissions = permissions
     }
 }
 
@@ -135,7 +144,7 @@ extension PeerMessage {
         var writer = ByteWriter(reservingCapacity: 256)
         switch self {
         case .request(let request):
-            writer.u8(1)
+            writer.u8(request.permissions == nil ? 1 : 13)
             writer.request(request.id)
             writer.connection(request.connection)
             writer.string(request.session)
@@ -143,6 +152,7 @@ extension PeerMessage {
             writer.string(request.user)
             writer.varint(UInt64(clamping: request.timeout.milliseconds))
             writer.lengthPrefixed(request.payload)
+            request.permissions?.encode(into: &writer)
         case .reply(let id, let payload, let isLast, let session):
             writer.u8(2)
             writer.request(id)
@@ -228,15 +238,19 @@ extension PeerMessage {
     /// Decodes a message that was received from another node.
     package init(_ bytes: [UInt8]) throws(FormatError) {
         var reader = ByteReader(bytes)
-        switch try reader.u8() {
-        case 1:
+        let kind = try reader.u8()
+        switch kind {
+        case 1, 13:
             let (id, connection, session) = (try reader.request(), try reader.connection(), try reader.string())
             let (topic, user) = (try reader.topicName(), try reader.string())
             let timeout = try reader.count(upTo: Self.longestTimeout)
+            let payload = Array(try reader.lengthPrefixed())
+            var permissions: TopicPermissions?
+            if kind == 13 { permissions = try TopicPermissions(from: &reader) }
             self = .request(
                 RoutedRequest(
                     id: id, connection: connection, session: session, topic: topic, user: user,
-                    timeout: .milliseconds(timeout), payload: Array(try reader.lengthPrefixed())))
+                    timeout: .milliseconds(timeout), payload: payload, permissions: permissions))
         case 2:
             let (id, flag) = (try reader.request(), try reader.u8())
             guard flag <= 1 else { throw .invalid("peer message flag") }
@@ -273,7 +287,7 @@ extension PeerMessage {
             self = .webhooksDone(fingerprints)
         case 70: self = .registryProbe(try RegistryProbe(from: &reader))
         case 71: self = .registryProgress(try RegistryProgress(from: &reader))
-        case let kind: throw .invalid("peer message kind \(kind)")
+        default: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()
     }

@@ -8,10 +8,16 @@ import Model
 /// gets a final reply, whatever happens to the responder.
 ///
 /// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
+///
+/// A request is delivered only if both event loops agree about the topic's permissions. Otherwise, a loop that has
+/// missed a change could let a former reader see the request or the reply. If they disagree, the request pauses. The
+/// requester's loop then checks the requester's permission again, and repeats the request.
 package struct RequestRouter {
     /// The maximum number of replies that may be queued for a congested connection. A limit on payload bytes is not
     /// enough, because even a one-byte payload needs a frame of hundreds of bytes.
     private static let unreadReplyLimit = 10_000
+    /// How long a request pauses when the loops disagree about the permissions. The time doubles with each pause.
+    private static let pauses: (first: Duration, longest: Duration) = (.milliseconds(10), .seconds(1))
 
     private let settings: ShardSettings
     private let location: ShardLocation
@@ -73,16 +79,17 @@ package struct RequestRouter {
 
     /// Starts a request.
     ///
-    /// - Parameter generation: the generation that the topic had when the requester's permission was checked.
+    /// - Parameter permissions: the permissions that allow the requester to send the request.
     package mutating func ask(
-        _ command: Command.Ask, generation: UInt32, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ command: Command.Ask, permissions: TopicPermissions, _ reference: RequestReference,
+        _ sessionIndex: SessionIndex,
         avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         let (connection, user) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal.user)
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + command.timeout
         requests[number] = PendingRequest(
-            connection: connection, reference: reference, topic: command.topic, generation: generation,
+            connection: connection, reference: reference, topic: command.topic, permissions: permissions,
             deadline: deadline, payload: command.payload, user: user)
         quota.add(bytes: command.payload.count, from: user)
         clients[connection, default: Client()].asked.insert(number)
@@ -103,12 +110,14 @@ package struct RequestRouter {
     private mutating func assign(
         _ number: UInt64, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
-        guard let request = requests[number] else { return }
+        guard let request = requests[number], request.pauseEnd == nil else { return }
         responders[request.topic]?.avoid(peers.unreachable.nodes)
         let chosen = responders[request.topic]?.choose { responder in
-            responder.serves(generation: request.generation) && !request.tried.contains(responder.address.session)
+            responder.serves(generation: request.permissions.generation)
+                && !request.tried.contains(responder.address.session)
         }
         guard let address = chosen else {
+            if request.hasMetOtherPermissions { return pause(number, &turn) }
             let failure: RequestFailure =
                 if request.hasMetBusy {
                     .allBusy(request.topic)
@@ -121,11 +130,51 @@ package struct RequestRouter {
         }
         responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
         requests[number]!.responder = address
+        // A node that announces the generations of its responders can also compare permissions.
+        let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
             session: address.session, topic: request.topic, user: request.user,
-            timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload)
+            timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload,
+            permissions: canCompare ? request.permissions : nil)
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
+    }
+
+    /// Lets a request wait, so that a change of permissions can reach the loop that lacks it.
+    private mutating func pause(_ number: UInt64, _ turn: inout Turn) {
+        guard let request = requests[number] else { return }
+        let duration = request.lastPause.map { min($0 * 2, Self.pauses.longest) } ?? Self.pauses.first
+        let end = turn.now.monotonic + duration
+        requests[number]?.lastPause = duration
+        requests[number]?.pauseEnd = end
+        if end + Expiries.grain <= request.deadline { turn.expire(.requestPause(number), at: end) }
+    }
+
+    /// The requester and the topic of a pending request.
+    func requester(of number: UInt64) -> (connection: ConnectionID, topic: TopicName)? {
+        requests[number].map { ($0.connection, $0.topic) }
+    }
+
+    /// Repeats a request after its pause, or refuses it.
+    ///
+    /// - Parameter check: the result of checking the requester's permission again.
+    mutating func resume(
+        _ number: UInt64, after check: Result<TopicPermissions, Refusal>, avoiding peers: Peers,
+        _ sessions: inout Sessions, _ turn: inout Turn
+    ) {
+        guard var request = requests[number] else { return }
+        switch check {
+        case .success(let permissions) where permissions.generation == request.permissions.generation:
+            request.permissions = permissions
+            request.pauseEnd = nil
+            request.tried = []
+            request.hasMetBusy = false
+            request.hasMetOtherPermissions = false
+            requests[number] = request
+            assign(number, avoiding: peers, &sessions, &turn)
+        case .success: refuse(number, .topicUnknown(request.topic), &sessions, &turn)
+        case .failure(let refusal): refuse(number, refusal, &sessions, &turn)
+        }
     }
 
     /// Handles one part of a responder's answer, and forwards it to the requester.
@@ -182,6 +231,7 @@ package struct RequestRouter {
         requests[id.number]!.responder = nil
         requests[id.number]!.tried.insert(session)
         if reason == .busy { requests[id.number]!.hasMetBusy = true }
+        if reason == .otherPermissions { requests[id.number]!.hasMetOtherPermissions = true }
         assign(id.number, avoiding: peers, &sessions, &turn)
     }
 
@@ -216,7 +266,7 @@ package struct RequestRouter {
             guard let address = ConnectionAddress(event) else { return }
             let requests = responders[topic]?[session]?.requests ?? []
             responders[topic, default: LoadBalancer(home: location.origin.node)].insert(
-                Responder(address: address, generation: ResponderGeneration.decode(event.entry), requests: requests))
+                Responder(address: address, generation: event.entry.generation, requests: requests))
         case .left:
             let orphaned = responders[topic]?.remove(session)?.requests ?? []
             if responders[topic]?.isEmpty == true { responders[topic] = nil }
@@ -243,8 +293,12 @@ package struct RequestRouter {
     private mutating func fail(
         _ number: UInt64, _ failure: RequestFailure, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
+        refuse(number, .requestFailed(failure), &sessions, &turn)
+    }
+
+    private mutating func refuse(_ number: UInt64, _ refusal: Refusal, _ sessions: inout Sessions, _ turn: inout Turn) {
         guard let request = remove(number, &sessions, &turn) else { return }
-        turn.refuse(.requestFailed(failure), request.connection, request.reference)
+        turn.refuse(refusal, request.connection, request.reference)
     }
 
     private func withdraw(_ number: UInt64, _ request: PendingRequest, _ turn: inout Turn) {
@@ -263,6 +317,7 @@ package struct RequestRouter {
         quota.remove(bytes: request.payload.count, from: request.user)
         if let address = request.responder { unassign(address.session, of: number, request.topic) }
         turn.cancel(.request(number), at: request.deadline)
+        if let end = request.pauseEnd { turn.cancel(.requestPause(number), at: end) }
         edit(request.connection) { $0.asked.remove(number) }
         sessions.completeDeferredReply(of: request.connection)
         return request
@@ -320,7 +375,7 @@ package struct RequestRouter {
         counts.add(to: participant.connection, user: participant.user)
         let address = ConnectionAddress(participant, at: location)
         let entry = PresenceEntry(
-            user: ResponderGeneration.encode(generation), since: turn.now.wall, state: address.announcement)
+            user: participant.user, since: turn.now.wall, state: address.announcement, generation: generation)
         turn.emit(.announce([.set(PresenceKey(.responder, in: name, connection: participant.session), entry)]))
     }
 
@@ -347,11 +402,18 @@ package struct RequestRouter {
     }
 
     /// Delivers a request to its responder, or reports why it cannot be delivered.
-    package mutating func deliverToResponder(_ request: RoutedRequest, _ sessions: Sessions, _ turn: inout Turn) {
+    ///
+    /// - Parameter permissions: the topic's permissions on this event loop; nil if the topic does not exist.
+    package mutating func deliverToResponder(
+        _ request: RoutedRequest, under permissions: TopicPermissions?, _ sessions: Sessions, _ turn: inout Turn
+    ) {
         let connection = request.connection
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == request.session,
             clients[connection]?.registrations[request.topic] == true
         else { return decline(request, .absent, &turn) }
+        guard request.permissions == nil || request.permissions == permissions else {
+            return decline(request, .otherPermissions, &turn)
+        }
         guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection
         else {
             return decline(request, .busy, &turn)
@@ -458,8 +520,8 @@ private struct PendingRequest {
     let connection: ConnectionID
     let reference: RequestReference
     let topic: TopicName
-    /// The generation that the topic had when the requester's permission was checked.
-    let generation: UInt32
+    /// The permissions that the topic had when the requester's permission was checked.
+    var permissions: TopicPermissions
     let deadline: MonotonicTime
     /// Kept so that the request can be sent to another responder.
     let payload: [UInt8]
@@ -470,6 +532,11 @@ private struct PendingRequest {
     var tried: Set<String> = []
     /// Whether any responder declined because it was busy.
     var hasMetBusy = false
+    /// Whether any responder's loop declined because it knows other permissions.
+    var hasMetOtherPermissions = false
+    /// When the current pause ends; nil if the request is not pausing.
+    var pauseEnd: MonotonicTime?
+    var lastPause: Duration?
     var replies = 0
     var replyBytes = 0
 }

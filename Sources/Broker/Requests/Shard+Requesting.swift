@@ -5,25 +5,41 @@ extension Shard {
         _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
-        let generation: UInt32
+        let (connection, user) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal.user)
+        let permissions: TopicPermissions
         do throws(Refusal) {
-            guard let topic = find(command.topic, &turn) else {
-                // A missing `$query/translate` topic means that no service translates natural-language questions into
-                // SQL. Reveal this to every user, regardless of permissions, so that clients of the SQLatte query
-                // protocol can be told.
-                if command.topic == .translations { throw .topicUnknown(command.topic) }
-                throw refusalOfMissing(command.topic, .write, for: principal)
-            }
-            let refusal =
-                access.requestRefusal(on: command.topic, topics[topic].definition, for: principal)
-                ?? requests.refusal(of: command, from: connection, user: principal.user)
-            if let refusal { throw refusal }
-            generation = topics[topic].definition.generation
+            permissions = try authorizeRequest(on: command.topic, sessionIndex, &turn).get()
+            if let refusal = requests.refusal(of: command, from: connection, user: user) { throw refusal }
         } catch {
             return turn.refuse(error, connection, reference)
         }
-        requests.ask(command, generation: generation, reference, sessionIndex, avoiding: peers, &sessions, &turn)
+        requests.ask(command, permissions: permissions, reference, sessionIndex, avoiding: peers, &sessions, &turn)
+    }
+
+    /// Returns the permissions of a topic, if they allow the session to send a request.
+    private func authorizeRequest(
+        on name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> Result<TopicPermissions, Refusal> {
+        let principal = sessions[sessionIndex].principal
+        guard let topic = find(name, &turn) else {
+            // A missing `$query/translate` topic means that no service translates natural-language questions into SQL.
+            // Reveal this to every user, regardless of permissions, so that clients of the SQLatte query protocol can
+            // be told.
+            return .failure(
+                name == .translations ? .topicUnknown(name) : refusalOfMissing(name, .write, for: principal))
+        }
+        let definition = topics[topic].definition
+        if let refusal = access.requestRefusal(on: name, definition, for: principal) { return .failure(refusal) }
+        return .success(TopicPermissions(of: definition))
+    }
+
+    /// Repeats a request that has paused, if the requester may still send it.
+    private func resumeRequest(_ number: UInt64, _ turn: inout Turn) {
+        applyTopicChanges(&turn)
+        guard let (connection, name) = requests.requester(of: number), let sessionIndex = sessions.index(of: connection)
+        else { return }
+        let check = authorizeRequest(on: name, sessionIndex, &turn)
+        requests.resume(number, after: check, avoiding: peers, &sessions, &turn)
     }
 
     /// Returns the reason why a connection cannot answer a topic's requests; nil if it can.
@@ -53,6 +69,7 @@ extension Shard {
         for item in turn.removeExpired(at: time) {
             switch item {
             case .request(let number): requests.expired(number, &sessions, &turn)
+            case .requestPause(let number): resumeRequest(number, &turn)
             case .openRequest(let connection, let number): requests.openExpired(number, of: connection)
             case .openDelivery(let connection, let number): memberships.expired(number, of: connection)
             case .flight(let number): groups.ackTimeoutExpired(number, &topics, &turn)
@@ -75,7 +92,9 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         applyTopicChanges(&turn)
         switch peerMessage {
-        case .request(let request): requests.deliverToResponder(request, sessions, &turn)
+        case .request(let request):
+            let permissions = topics[request.topic].map { TopicPermissions(of: $0.definition) }
+            requests.deliverToResponder(request, under: permissions, sessions, &turn)
         case .reply(let id, let payload, let isLast, let session):
             requests.replied(id, payload, isLast: isLast, from: session, &sessions, &turn)
         case .failed(let id, let reason, let session): requests.failed(id, reason, from: session, &sessions, &turn)

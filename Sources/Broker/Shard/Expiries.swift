@@ -15,6 +15,8 @@ struct Expiries {
     enum Item: Hashable {
         /// A request of one of this loop's clients, by its number.
         case request(UInt64)
+        /// The pause before a request is sent again, by the request's number.
+        case requestPause(UInt64)
         /// A request that a responder has to answer, identified by connection and reply number.
         case openRequest(ConnectionID, UInt64)
         /// A queue group message that a client of this loop has to acknowledge, by connection and delivery number.
@@ -48,10 +50,12 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The key by which items are sorted. It is unique, because an event loop uses each number only once.
+    /// The key by which items are sorted. It is unique among the items of one expiry time: an event loop uses each
+    /// number only once, and a request's pause ends before its timeout.
     fileprivate var order: UInt64 {
         switch self {
-        case .request(let number), .openRequest(_, let number), .openDelivery(_, let number), .flight(let number):
+        case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),
+            .flight(let number):
             number
         }
     }

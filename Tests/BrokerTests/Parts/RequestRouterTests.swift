@@ -25,6 +25,10 @@ struct RequestRouterTests {
         return PresenceEvent(what, key, entry, node: "b", id: node, count: 1)
     }
 
+    private func permissions(_ generation: UInt32) -> TopicPermissions {
+        TopicPermissions(generation: generation, creation: .snapshotDeletion, mask: .standard)
+    }
+
     private func ask() -> Command.Ask { Command.Ask(topic: service, payload: Array("1".utf8)) }
 
     private func requests(in turn: Turn) -> [RoutedRequest] {
@@ -39,7 +43,7 @@ struct RequestRouterTests {
         var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
-        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         if isQueued { router.responderChanged(responder("x"), &sessions, &turn) }
         for case .peerMessage(.unanswered(let id, let reason, let session), _, _) in turn.effects {
             router.unanswered(id, reason, from: session, avoiding: Peers(), &sessions, &turn)
@@ -53,7 +57,9 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
-        for _ in 0..<2 { router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn) }
+        for _ in 0..<2 {
+            router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        }
         #expect(turn.words == ["request for x to node 2", "request for y to node 2"])
         let id = requests(in: turn)[0].id
         router.replied(id, Array("5".utf8), isLast: true, from: "y", &sessions, &turn)
@@ -70,7 +76,7 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
-        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         let id = requests(in: turn)[0].id
         router.unanswered(id, .busy, from: "x", avoiding: Peers(), &sessions, &turn)
         #expect(turn.words == ["request for x to node 2", "request for y to node 2"])
@@ -90,7 +96,7 @@ struct RequestRouterTests {
                 router.responderChanged(event, &sessions, &turn)
             }
         }
-        router.ask(ask(), generation: asked, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), permissions: permissions(asked), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         #expect(turn.words.last?.hasPrefix(asked == 2 ? "request for s2" : "1 refused NO_RESPONDER") == true)
     }
 
@@ -100,7 +106,7 @@ struct RequestRouterTests {
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.responderChanged(responder("x"), &sessions, &turn)
-        router.ask(ask(), generation: 1, .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
+        router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         router.closed(slots[0], &sessions, &turn)
         #expect(turn.words.last == "withdrawn from x to node 2" && turn.nextDeadline > .zero)
     }
@@ -115,10 +121,10 @@ struct RequestRouterTests {
             id: id, connection: .number(1), session: "s1", topic: service, user: "bob", timeout: .seconds(1),
             payload: Array("1".utf8))
         router.registerResponder(service, generation: 1, Participant(1), &turn)
-        router.deliverToResponder(request, sessions, &turn)
+        router.deliverToResponder(request, under: permissions(1), sessions, &turn)
         #expect(turn.words == ["set responder service s1", "another peer message to node 2"])
         router.activateResponder(service, generation: 1, Participant(1), &turn)
-        router.deliverToResponder(request, sessions, &turn)
+        router.deliverToResponder(request, under: permissions(1), sessions, &turn)
         #expect(turn.words.dropFirst(2) == ["1 request service 1 by bob"] && router.announcedCount == 1)
     }
 }
