@@ -60,3 +60,15 @@ def test_a_login_cannot_be_renewed_after_the_user_was_replaced(tmp_path):
         eventually("the node reloads", lambda: "configuration reloaded" in node.log.read_text())
         status, answer = node.call("POST", "/api/v1/auth/refresh", token=old)
         assert status == 401 and "the password has changed" in answer["error"]["message"]
+
+
+def test_a_user_without_roles_does_not_get_the_default_role(tmp_path):
+    flags, users = login_flags(tmp_path, "ann"), tmp_path / "users"
+    users.write_text(users.read_text().replace(":user:", "::"))
+    with Cluster(1, *flags, token=token("root", ["admin"])) as cluster:
+        node = cluster[0]
+        assert node.call("POST", "/api/v1/topics", {"name": "news"})[0] == 201
+        first = login(node, "127.0.0.1", PASSWORD)[2]["data"]["token"]
+        renewed = node.call("POST", "/api/v1/auth/refresh", token=first)[1]["data"]["token"]
+        for each in (first, renewed):
+            assert node.call("GET", "/api/v1/topics/news/messages", token=each)[0] == 403

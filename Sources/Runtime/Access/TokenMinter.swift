@@ -20,9 +20,10 @@ package struct TokenMinter: Sendable {
     }
 
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second. If the principal has
-    /// no roles, the claim `roles` is omitted, and the token gets the configured default role.
+    /// no roles, the claim `roles` is omitted, and the token gets the configured default role. The token of a login is
+    /// the exception: it has exactly the roles that the users file lists, even if there are none.
     ///
-    /// - Parameter renewal: nil if the token cannot be renewed.
+    /// - Parameter renewal: nil unless the token is for a login.
     package func token(for principal: Principal, at wall: WallTime, renewal: TokenRenewal? = nil) -> String {
         var writer = JSONWriter()
         writer.beginObject()
@@ -40,7 +41,7 @@ package struct TokenMinter: Sendable {
             writer.key(TokenClaims.passwordKey)
             writer.string(renewal.passwordID)
         }
-        if !principal.roles.isEmpty {
+        if !principal.roles.isEmpty || renewal != nil {
             writer.key("roles")
             write(principal.roles, into: &writer)
         }
