@@ -71,7 +71,7 @@ package struct Authentication: Sendable {
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
         let isAllowed = allows(origin: credentials.origin, host: credentials.host)
-        if let cookie = credentials.cookie, credentials.origin != nil, isAllowed {
+        if let cookie = credentials.cookie, let origin = credentials.origin, trusts(origin, host: credentials.host) {
             return verifier.verify(cookie, at: wall)
         }
         if let origin = credentials.origin, !isAllowed, credentials.cookie != nil || anonymous != nil {
@@ -101,12 +101,19 @@ package struct Authentication: Sendable {
         return allows(origin: origin, host: nil)
     }
 
-    /// Whether pages from this origin may send requests without a token. An origin is allowed if it is configured,
-    /// matches the `Host` header, or is a loopback address. Requests without an origin are allowed too, because
-    /// non-browser clients send none.
+    /// Whether pages from this origin may send requests without a token. An origin is allowed if it is trusted, or if
+    /// ``origins`` contains `*`. Requests without an origin are allowed too, because non-browser clients send none.
     package func allows(origin: String?, host: String?) -> Bool {
         guard let origin else { return true }
-        if origins.contains(origin) || origins.contains("*") { return true }
+        return origins.contains("*") || trusts(origin, host: host)
+    }
+
+    /// Whether pages from this origin may use the cookie. An origin is trusted if it is configured by name, matches the
+    /// `Host` header, or is a loopback address.
+    ///
+    /// `*` is not enough. CORS does not apply to WebSockets, so any website could read its visitors' private topics.
+    private func trusts(_ origin: String, host: String?) -> Bool {
+        if origins.contains(origin) { return true }
         guard let scheme = origin.range(of: "://") else { return false }
         let authority = String(origin[scheme.upperBound...])
         return host?.lowercased() == authority.lowercased() || isLoopback(authority)

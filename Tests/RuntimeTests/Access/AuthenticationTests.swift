@@ -35,6 +35,16 @@ struct AuthenticationTests {
         #expect(user(Credentials()) == nil)
     }
 
+    @Test("does not let every website use the cookie if all origins are allowed", arguments: [nil, "user"])
+    func cookiesOfAllOrigins(anonymous: String?) async {
+        let (authentication, token) = await authentication(anonymous: anonymous, origins: ["*", "https://app.example"])
+        let users = ["https://app.example", "https://roost.example", "https://evil.example", "null"].map {
+            user(authentication.principal(for: Credentials(cookie: token, origin: $0, host: "roost.example"), at: now))
+        }
+        let stranger: String? = anonymous == nil ? nil : ""
+        #expect(users == ["ann", "ann", stranger, stranger])
+    }
+
     /// Credentials, the role of anonymous clients, and the expected outcome: a user, or an error code with its status.
     static let visits: [(brought: Credentials, anonymous: String?, outcome: String)] = {
         let (app, evil, host) = ("https://app.example", "https://evil.example", "roost.example")
