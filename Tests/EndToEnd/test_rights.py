@@ -1,9 +1,11 @@
 """Tests that users gain no permissions through unusual names, unusual tokens, or derived topics such as those for dead
 letters."""
 
+import urllib.request
+
 import pytest
 
-from cluster import Cluster, eventually
+from cluster import LIMIT, Cluster, eventually
 from live import Refused, live
 from tokens import auth_flags, token
 
@@ -106,3 +108,10 @@ def test_the_groups_of_another_user_leave_room_for_those_of_the_owner(node, topi
                 stranger.subscribe(topic, group=f"junk{number}", ack=True)
                 stranger.ask("unsubscribe", topicName=topic)
         owner.subscribe(topic, group="workers", ack=True)
+
+
+@pytest.mark.parametrize("path", ["/api/v1/topics", "/api/v1/schedules", "/graphql?query=%7B__typename%7D"])
+def test_a_proxy_may_not_cache_what_a_user_reads(node, path):
+    request = urllib.request.Request(f"http://{node.front}{path}", headers={"Authorization": f"Bearer {node.token}"})
+    with urllib.request.urlopen(request, timeout=LIMIT) as answer:
+        assert answer.headers["Cache-Control"] == "no-store"
