@@ -245,6 +245,27 @@ def test_removed_schedules_do_not_use_up_the_ids_of_the_cluster_forever(tmp_path
             assert status == 201, answer["error"]["message"]
 
 
+def test_a_user_who_has_lost_rights_cannot_read_through_the_reports_of_her_query(guarded):
+    with live(guarded, guarded.token) as admin:
+        admin.create("salaries", kind="table")
+        admin.publish("salaries", {"salary": 9_000}, key="bob", readers={"groups": ["staff"]})
+
+    def reports(roles=("user", "reader"), groups=("staff",), **claims):
+        secret = token("eve", roles=roles, groups=list(groups), **claims)
+        page = guarded.call("GET", "/api/v1/topics/$schedules/messages", token=secret)[1].get("data", {})
+        return [each for each in page.get("messages", []) if each["data"]["schedule_name"] == "spy"]
+
+    spy = {"name": "spy", "interval": 1_000, "query": {"sql": "SELECT 1 FROM salaries WHERE salary > 5000"}}
+    made = guarded.call("POST", "/api/v1/schedules", spy, token("eve", roles=["user", "reader"], groups=["staff"]))[1]
+    eventually("the schedule has run", reports)
+    assert guarded.call("DELETE", f"/api/v1/schedules/{made['data']['id']}")[0] == 200
+    assert reports()[0]["data"]["rows_returned"] == 1 and "staff" not in json.dumps(reports())
+    assert reports(groups=["board", "staff"]) and reports(topics={"read": ["$schedules", "salaries"]})
+    assert not reports(groups=[])
+    assert not reports(roles=["user"])
+    assert not reports(topics={"read": ["$schedules"], "write": ["salaries"]})
+
+
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
     board = dashboard(guarded, token("ann", roles=["user"]))

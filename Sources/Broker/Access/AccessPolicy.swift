@@ -122,7 +122,7 @@ package struct AccessPolicy: Equatable, Sendable {
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         if principal.hasGrant(to: action, name), topic?.allows(action, principal) ?? true { return nil }
-        if principal.delegatedRights.allows(action), !name.isSystem, isWithinClaim(action, name, principal),
+        if principal.delegatedRights.allows(action), !name.isSystem, principal.isWithinClaim(action, name),
             topic?.allowsDelegated(action) ?? true
         {
             return nil
@@ -134,7 +134,7 @@ package struct AccessPolicy: Equatable, Sendable {
     private func refusalByRoles(
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
-        guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
+        guard principal.isWithinClaim(action, name) else { return refusal(action, name.text, principal) }
         // Not even an admin may write to the audit log. Otherwise, its entries could be forged.
         if action == .write, name == .audit { return .permissionDenied(action: action.rawValue, topic: name.text) }
         if isAdmin(principal) { return nil }
@@ -155,7 +155,7 @@ package struct AccessPolicy: Equatable, Sendable {
         to action: AccessAction, _ name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> String? {
         guard refusal(of: action, on: name, topic, for: principal) != nil else { return nil }
-        guard isWithinClaim(action, name, principal) else {
+        guard principal.isWithinClaim(action, name) else {
             return "the \"topics\" claim of its token does not let it \(action.rawValue) the topic"
         }
         guard isGranted(action, name, principal) else {
@@ -222,7 +222,7 @@ package struct AccessPolicy: Equatable, Sendable {
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
-        if name.isSystem, isWithinClaim(.write, name, principal), topic.allows(.write, principal) { return nil }
+        if name.isSystem, principal.isWithinClaim(.write, name), topic.allows(.write, principal) { return nil }
         if principal.hasGrant(to: .write, name), topic.allows(.write, principal) { return nil }
         return refusalByRoles(of: .write, on: name, topic, for: principal)
     }
@@ -253,7 +253,7 @@ package struct AccessPolicy: Equatable, Sendable {
     ///
     /// The result is that of `isNamed`, with two exceptions. Consuming needs `read`, and either `consume` or `write`.
     /// And a user who may read or consume a topic may do the same with its dead-letter topic.
-    private static func holds(
+    fileprivate static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
         func isAllowed(on name: TopicName) -> Bool {
@@ -267,9 +267,16 @@ package struct AccessPolicy: Equatable, Sendable {
 
     private func grants(of principal: Principal) -> [Grant] { principal.roles.flatMap { roles[$0] ?? [] } }
 
-    private func isWithinClaim(_ action: AccessAction, _ name: TopicName, _ principal: Principal) -> Bool {
-        guard let claim = principal.narrowing else { return true }
-        return Self.holds(action, on: name) { action, name in
+    private func refusal(_ action: AccessAction, _ topic: String, _ principal: Principal) -> Refusal {
+        principal.isAnonymous ? .authenticationRequired : .permissionDenied(action: action.rawValue, topic: topic)
+    }
+}
+
+extension Principal {
+    /// Whether the token's `topics` claim allows the action. True if the token has no such claim.
+    func isWithinClaim(_ action: AccessAction, _ name: TopicName) -> Bool {
+        guard let claim = narrowing else { return true }
+        return AccessPolicy.holds(action, on: name) { action, name in
             let filters =
                 switch action {
                 case .read, .monitor: claim.read
@@ -281,12 +288,6 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    private func refusal(_ action: AccessAction, _ topic: String, _ principal: Principal) -> Refusal {
-        principal.isAnonymous ? .authenticationRequired : .permissionDenied(action: action.rawValue, topic: topic)
-    }
-}
-
-extension Principal {
     /// Whether ``Principal/grants`` allows the action. No grant applies to the audit log.
     func hasGrant(to action: AccessAction, _ name: TopicName) -> Bool {
         !grants.isEmpty && name != .audit && grants[name]?.allows(action) == true

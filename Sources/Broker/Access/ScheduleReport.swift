@@ -3,8 +3,9 @@ import Model
 
 /// The message that the cluster publishes after each run of a schedule.
 ///
-/// The message lists the topics that the schedule reads or publishes to. The schedule's creator can see the message.
-/// Other users can see it if every listed topic is a stream and they may read all of its messages.
+/// The message lists the topics that the schedule reads or publishes to. The schedule's creator can see the message as
+/// long as she has the rights that the schedule ran with. Other users can see it if every listed topic is a stream and
+/// they may read all of its messages.
 package enum ScheduleReport {
     /// The topic to which the reports are published.
     package static let topic = "$schedules"
@@ -13,6 +14,34 @@ package enum ScheduleReport {
 
     /// The JSON key under which a report names the schedule's creator.
     package static let ownerKey: StaticString = "owner"
+
+    /// The header that lists the roles and groups that a query ran with. It is reserved, so no client sees it.
+    private static let rightsHeader = ":rights"
+
+    /// The headers of the reports about a schedule.
+    package static func headers(for action: Schedule.Action, of creator: Principal) -> [MessageHeader] {
+        guard case .query = action else { return [] }
+        var writer = ByteWriter()
+        for names in [creator.roles, creator.groups] { writer.list(names) { $0.string($1) } }
+        return [MessageHeader(name: rightsHeader, value: writer.bytes)]
+    }
+
+    /// Whether the current token of a schedule's creator has the rights that the schedule ran with.
+    ///
+    /// A schedule keeps the roles and groups that its creator once had. Without this check, she could go on reading
+    /// through the results of a query, such as its number of rows, after she has lost them.
+    static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
+        guard let header = report.header(rightsHeader) else {
+            return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }
+        }
+        var reader = ByteReader(header)
+        for current in [principal.roles, principal.groups] {
+            guard let needed = try? reader.listIndices().map({ _ in try reader.string() }),
+                needed == current || Set(current).isSuperset(of: needed)
+            else { return false }
+        }
+        return topics.allSatisfy { principal.isWithinClaim(.read, $0) }
+    }
 
     /// The topics that an action reads or publishes to, without duplicates.
     package static func topics(of action: Schedule.Action) -> [String] {

@@ -36,7 +36,7 @@ extension Shard {
     }
 
     /// Whether a session may read a report about a schedule. The session's user must be an admin, the schedule's
-    /// creator, or someone who may read every message in the schedule's topics.
+    /// creator with undiminished rights, or someone who may read every message in the schedule's topics.
     private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
         -> Bool
     {
@@ -45,7 +45,11 @@ extension Shard {
         guard let audience = ScheduleReport.audience(of: message) else { return false }
         // Compare bytes, because two Unicode spellings of the same name belong to different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
-        if isOwner, !principal.isAnonymous, !principal.isForeign { return true }
+        if isOwner, !principal.isAnonymous, !principal.isForeign,
+            ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
+        {
+            return true
+        }
         return audience.topics.allSatisfy { name in
             // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same
             // name, which may have been private.

@@ -155,9 +155,13 @@ final class ScheduleRunner: Sendable {
             // `topicExists` is no error: another scheduled run may have just created the topic.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
-        let publish = Command.Publish(
+        var publish = Command.Publish(
             topic: topic, payload: Self.text(firing, outcome, node: engine.identity.name), event: "schedule_executed",
             key: firing.schedule.id, messageID: firing.schedule.firingID(due: firing.due))
+        // While a node with an older version is alive, a message with headers would be refused.
+        if engine.ledger.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes {
+            publish.headers = ScheduleReport.headers(for: firing.schedule.action, of: firing.schedule.creator)
+        }
         if case .refused(let refusal) = await port.perform(.publish(publish), as: system) { report(refusal) }
     }
 
