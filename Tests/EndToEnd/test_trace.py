@@ -19,6 +19,7 @@ roles:
   user: {read: ["test/#"], write: ["test/#"], create: ["test/#"], manage: ["test/#"]}
   guest: {read: ["lobby/#"]}
   watcher: {monitor: ["#"]}
+  planner: {read: ["$schedules"]}
 """
 ROOT = token("root", roles=["admin"])
 
@@ -238,6 +239,18 @@ def test_tracing_needs_the_right_to_monitor_and_message_data_the_right_to_read(c
     traced = trace(cluster[0], as_user("wat", "watcher"), topic=topic)
     ann.publish(topic, "secret")
     assert "data" not in traced.until(type="published")
+
+
+def test_a_trace_shows_the_reports_of_schedules_only_to_admins(cluster, trace):
+    watcher = trace(cluster[0], token("wat", roles=["watcher", "planner"]), topic="$schedules")
+    admin = trace(cluster[0], topic="$schedules")
+    schedule = {"name": "secret", "interval": 1_000, "query": {"sql": "SELECT 1"}}
+    ident = cluster[0].call("POST", "/api/v1/schedules", schedule)[1]["data"]["id"]
+    # The first run creates the topic, which the tracing node may not know yet.
+    reports = [(watcher.until(type="published"), admin.until(type="published")) for _ in range(2)]
+    assert cluster[0].call("DELETE", f"/api/v1/schedules/{ident}")[0] == 200
+    assert not any("data" in event for event, _ in reports)
+    assert any("data" in event for _, event in reports)
 
 
 def test_a_trace_ends_with_its_client(cluster, topic):

@@ -207,8 +207,11 @@ struct LoopView {
     /// forwarded only to nodes with subscribers.
     func isOnDisk(_ topic: TopicName) -> Bool { topics[topic]?.definition.durability == .disk }
 
+    /// Whether a principal may read every message of a stream.
     func mayRead(_ name: TopicName?, _ principal: Principal) -> Bool {
-        guard let state = name.flatMap({ topics[$0] }) else { return false }
+        guard let state = name.flatMap({ topics[$0] }), !state.isRestricted || access.isAdmin(principal) else {
+            return false
+        }
         return access.refusal(of: .read, on: state.name, topics.readDefinition(of: state), for: principal) == nil
     }
 }
