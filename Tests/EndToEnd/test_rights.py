@@ -115,3 +115,14 @@ def test_a_proxy_may_not_cache_what_a_user_reads(node, path):
     request = urllib.request.Request(f"http://{node.front}{path}", headers={"Authorization": f"Bearer {node.token}"})
     with urllib.request.urlopen(request, timeout=LIMIT) as answer:
         assert answer.headers["Cache-Control"] == "no-store"
+
+
+def test_a_former_reader_does_not_learn_who_writes_a_hidden_row(node, topic):
+    with live(node, token("ann", ["user"])) as writer, live(node, token("eve", ["user"])) as reader:
+        writer.create(topic, kind="table")
+        writer.publish(topic, {"n": 1}, key="a")
+        writer.publish(topic, {"n": 2}, key="a", readers={"users": ["ann"]})
+        reader.subscribe(topic, since={}, snapshot=False)
+        while (event := reader.event())["event"] != "delete":
+            pass
+        assert event["source"] == "" and not event.get("user")

@@ -66,7 +66,8 @@ extension Shard {
         var draft = Draft(
             topic: publish.topic, event: publish.event, key: key,
             publisher: publish.publisher ?? sessions[sessionIndex].principal.user,
-            source: publish.isFromDatabase ? "database" : sessions[sessionIndex].name, messageID: publish.messageID,
+            source: publish.isFromDatabase ? Message.databaseSource : sessions[sessionIndex].name,
+            messageID: publish.messageID,
             timeToLive: publish.timeToLive, payload: payload,
             needsOwnRecord: level == .replicated, isAwaited: level.waits,
             row: row,

@@ -66,9 +66,11 @@ extension Shard {
     /// Returns the delete event that a client receives when it loses read access to a row.
     static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
         let record = item.record
+        // The name of the session would reveal who wrote the hidden version.
+        let source = message.source == Message.databaseSource ? message.source : ""
         let end = Message(
             topic: message.topic, generation: message.generation, offset: message.offset,
-            event: RowEvent.delete.rawValue, key: message.key, publisher: "", source: message.source, messageID: nil,
+            event: RowEvent.delete.rawValue, key: message.key, publisher: "", source: source, messageID: nil,
             expiry: nil, payload: Message.null, row: message.row)
         return Sequenced(sequence: item.sequence, record: record.with(.message(end)))
     }
@@ -157,4 +159,9 @@ extension Shard {
         var batch = rowDeletions.rowRead(id, result, of: name, &sessions)
         sequence(&batch, &turn)
     }
+}
+
+extension Message {
+    /// The source of a row that was fed from a database. The source of other rows is the session that wrote them.
+    static let databaseSource = "database"
 }
