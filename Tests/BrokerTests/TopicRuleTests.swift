@@ -143,6 +143,20 @@ struct TopicRuleTests {
         #expect(made.map(\.groups) == [["$app"], ["staff"], ["staff"]])
     }
 
+    @Test("leaves the channels of an application to it, however a user spells them")
+    func reservedInOtherSpelling() {
+        var access = AccessPolicy.standard
+        access.reservations = ["Kiosk/", "caf\u{E9}/"].map {
+            TopicReservation(prefix: $0, includesDeeperLevels: false, owner: "$app")
+        }
+        let bench = Bench(access: access)
+        let client = bench.open(0)
+        for name in ["\u{212A}iosk/news", "cafe\u{301}/news"] {
+            bench.send(.createTopic(.init(name: topic(name))), from: client)
+            #expect(bench.ledger.registry.topic(topic(name))?.owner == "$app")
+        }
+    }
+
     @Test("gives topics that are created by hand what their creators do not say")
     func defaults() {
         let bench = bench { $0.retention = Retention(seconds: 60) }

@@ -91,7 +91,10 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
-        isAdmin(principal) ? nil : reservations.first { $0.covers(name) }
+        guard !reservations.isEmpty, !isAdmin(principal) else { return nil }
+        // All Unicode spellings of a name are the same topic. For example, the Kelvin sign is equal to the letter K.
+        let name = name.composed
+        return reservations.first { $0.covers(name) }
     }
 
     /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the

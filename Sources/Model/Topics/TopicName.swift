@@ -21,6 +21,12 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
 
+    /// The same name, spelled in Unicode Normalization Form C. Use it only to compare bytes: it can be longer than
+    /// ``maximumLength``.
+    package var composed: TopicName {
+        normalForm.isComposed ? self : TopicName(checked: String(decoding: text.composedBytes, as: UTF8.self))
+    }
+
     /// The prefix of dead-letter topics. For example, the dead letters of `orders` go to `$dead/orders`.
     package static let deadLetterPrefix = "$dead/"
 
