@@ -40,7 +40,11 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if isRepeat {
-            let copy = RowVersion(revision: 0, readers: known?.readers)
+            // The row may have gained readers since the original. They must not see the old value on a node that
+            // receives the copy first.
+            var readers = known?.readers
+            if case .changed(let given?) = wish.readers, !isEnd { readers = given }
+            let copy = RowVersion(revision: 0, readers: readers)
             guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else {
                 return .failure(.rowLimit(limit))
             }

@@ -175,6 +175,18 @@ struct RowTests {
         #expect(batch.last?.record.message?.row?.revision == 3)
     }
 
+    @Test("keeps its own copy of a private row private although the row has become public")
+    func privateDuplicate() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        let readers = RowReaders(users: ["ada"], groups: [])
+        _ = sequencer.admit(
+            record("a", revision: 1, position: 1, after: 0, payload: "1", id: "m"), at: wall, into: &batch)
+        _ = try sequencer.publish(draft("a", "2", readers: .changed(nil)), at: wall, into: &batch).get()
+        let retry = draft("a", "1", readers: .changed(readers), id: "m", needsOwnRecord: true)
+        #expect(try sequencer.publish(retry, at: wall, into: &batch).get().isRepeat)
+        #expect(batch.last?.record.message?.row?.readers == readers)
+    }
+
     @Test("delivers a peer's newer version even if its message id was used before")
     func original() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
