@@ -67,6 +67,18 @@ struct ConsumerRightsTests {
         #expect(bench.lines(owner).isEmpty && bench.ledger.head(topic("b/1")).isEmpty)
     }
 
+    @Test("does not publish its will to the next topic of that name if another loop creates it first")
+    func willRace() {
+        let owner = holder(full, of: "a/1", will: "b/1")
+        bench.ledger.beforePublish = { [unowned ledger = bench.ledger] drafts in
+            if drafts.first?.topic == topic("b/1") { ledger.replaceTopic(topic("b/1"), owner: "bob") }
+        }
+        bench.close(owner)
+        for _ in 0..<3 { bench.wait(.seconds(20)) }
+        #expect(bench.ledger.registry.topic(topic("b/1"))?.owner == "bob")
+        #expect(bench.ledger.head(topic("b/1")).isEmpty)
+    }
+
     @Test("leaves a client with reduced rights a separate consumer, which outlasts the first")
     func reduced() {
         bench.close(holder(full, of: "a/1", expiry: .seconds(5)))

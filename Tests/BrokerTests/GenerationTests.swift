@@ -77,6 +77,20 @@ extension GroupTests {
         #expect(letters(bench, bob).isEmpty && letters(bench, alice).count == 1)
     }
 
+    @Test("write no dead letter to the next topic of that name if another loop creates it first")
+    func deadLettersRace() {
+        let bench = benchWithDeadLetter()
+        bench.publish("work", "\"secret\"")
+        bench.deliver()
+        bench.ledger.beforePublish = { [unowned ledger = bench.ledger] drafts in
+            guard drafts.first?.topic == topic("$dead/work") else { return }
+            for name in ["work", "$dead/work"] { ledger.replaceTopic(topic(name), owner: "bob") }
+        }
+        for _ in 1...6 { bench.wait(.seconds(30)) }
+        #expect(bench.ledger.registry.topic(topic("$dead/work"))?.owner == "bob")
+        #expect(bench.ledger.head(topic("$dead/work")).isEmpty)
+    }
+
     @Test("write their record again before the records of deleted topics push it out")
     func crowdedOutByDeletedTopics() {
         let bench = bench { $0.groupRefresh = 20 }

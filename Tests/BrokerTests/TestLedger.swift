@@ -17,6 +17,8 @@ final class TestLedger: Ledger {
     var memberCount = 1
     /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
     var beforeWrite: (() -> Void)?
+    /// Like ``beforeWrite``, but runs before every publish.
+    var beforePublish: ([Draft]) -> Void = { _ in }
     var lowestWireVersion = WireVersions.spoken.highest
     private var taken = 0
     private var registryPositions: [Origin: UInt64] = [:]
@@ -48,6 +50,7 @@ final class TestLedger: Ledger {
 
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         beforeWrite.take()?()
+        beforePublish(drafts)
         return drafts.map { draft in
             guard let topic = registry.topic(draft.topic), topic.isOf(generation: draft.generation) else {
                 return .failure(.topicUnknown(draft.topic))
@@ -113,6 +116,14 @@ final class TestLedger: Ledger {
             .created(
                 topic.name, generation: generation, kind: topic.kind, durability: topic.durability, owner: topic.owner,
                 groups: topic.groups, settings: topic.settings))
+    }
+
+    /// Deletes a topic, and creates a stream with the same name.
+    func replaceTopic(_ name: TopicName, owner: String) {
+        _ = destroyTopic(name, authorizedBy: nil)
+        _ = createTopic(
+            TopicCreation(
+                name: name, kind: .stream, durability: .disk, owner: owner, groups: [], settings: TopicSettings()))
     }
 
     func changeTopic(

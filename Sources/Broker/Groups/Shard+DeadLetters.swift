@@ -10,7 +10,7 @@ extension Shard {
             // An older node may have admitted a member although the topic's name is too long for dead letters. The
             // message then stays only in its topic.
             guard let wanted = (topics[key.topic]?.name ?? key.topic).deadLetters else { continue }
-            guard let name = deadLetterTopic(wanted, of: key.topic, &turn),
+            guard let letters = deadLetterTopic(wanted, of: key.topic, &turn),
                 let message = work.item.record.message
             else {
                 groups.keepDeadLetter(work, of: key)
@@ -20,11 +20,13 @@ extension Shard {
             guard topics[key.topic]?.definition.generation == message.generation else { continue }
             // The same dead letter can be written twice, after a crash or when another node takes over. The message id
             // lets the broker recognize the duplicate.
-            let draft = Draft(
-                topic: name, event: "dead-letter", key: message.key, publisher: "", source: "",
+            var draft = Draft(
+                topic: letters.name, event: "dead-letter", key: message.key, publisher: "", source: "",
                 messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= settings.textBytes
                     ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
                 payload: Self.letter(key, work, message), isAwaited: false)
+            // Another loop may be replacing both topics right now.
+            draft.generation = letters.generation
             if case .failure? = ledger.publish([draft]).first {
                 groups.keepDeadLetter(work, of: key)
             } else {
@@ -33,11 +35,11 @@ extension Shard {
         }
     }
 
-    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicName? {
+    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicDefinition? {
         let letters = find(name, &turn).flatMap { topics[ifKnown: $0]?.definition }
         guard let definition = topics[topic]?.definition else { return nil }
         if let letters {
-            if letters.keepsDeadLetters(of: definition) { return name }
+            if letters.keepsDeadLetters(of: definition) { return letters }
             // The existing dead-letter topic belongs to an earlier topic with the same name, which was deleted. Older
             // versions of Roost left the dead-letter topic behind when they deleted a topic.
             _ = ledger.destroyTopic(name, authorizedBy: letters)
@@ -50,7 +52,11 @@ extension Shard {
             settings: TopicSettings(retention: retention, permission: definition.settings.permission),
             source: definition)
         switch ledger.createTopic(creation) {
-        case .success, .failure(.topicExists): return name
+        case .success(let write): return write.definition
+        case .failure(.topicExists):
+            deliver(ledger.drainMailbox(), &turn)
+            guard let letters = topics[name]?.definition, letters.keepsDeadLetters(of: definition) else { return nil }
+            return letters
         case .failure: return nil
         }
     }
