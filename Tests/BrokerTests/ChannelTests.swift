@@ -36,6 +36,14 @@ struct ChannelTests {
         #expect(refusals(steps.map(\.command), from: client, on: bench) == steps.map(\.isRefused))
     }
 
+    @Test("does not inherit the grant of the subscription before it")
+    func inheritedGrant() {
+        let bench = Bench()
+        bench.create("room")
+        let commands = [follow("room") { $0.grant = .read }, follow("room") { _ in }]
+        #expect(refusals(commands, from: bench.open(0, Principal(user: "bob", roles: [])), on: bench) == [false, true])
+    }
+
     @Test("creates topics only up to the limit, and no system topics")
     func creates() {
         var settings = ShardSettings()
