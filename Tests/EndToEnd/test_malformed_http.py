@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from crowd import response
+from crowd import response, upgrade
 
 ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Assets/openapi.json").read_text())["paths"]
 CASES = [
@@ -96,3 +96,23 @@ def test_unusual_methods_and_request_lines_cause_no_server_error(node):
         check(node, f"{line}\r\nHost: {node.front}\r\n\r\n".encode(), [400])
     for target in ["*", "topics", "http://", "//", "?", "/%", "http://[::1"]:
         check(node, head(node, "GET", target))
+
+
+def test_any_request_can_follow_an_invalid_one_in_the_same_packet(node):
+    """An invalid request can close the connection while the node still holds the requests that came with it."""
+
+    def request(line, *lines, body=""):
+        return "\r\n".join([f"{line} HTTP/1.1", f"Host: {node.front}", *lines, "", body]).encode()
+
+    valid, fields, chunked = request("GET /healthz"), ["A: b"] * 300, "Transfer-Encoding: chunked"
+    invalid = [
+        request("GET /healthz", *fields),
+        request("POST /graphql", chunked, body="\r\n".join(["0", *fields, "", ""])),
+        request("POST /graphql", chunked, body="zz\r\n"),
+        request("FOO /healthz"),
+    ]
+    following = [valid, *invalid, upgrade(node), upgrade(node, "/unknown"), request("GET /healthz", "Upgrade: h2c")]
+    last = head(node, "GET", "/healthz")
+    for parts in itertools.product([b"", valid], invalid, following):
+        response(node, b"".join(parts) + last)
+        check(node, last, [200])

@@ -165,9 +165,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 ready += count
             case .head(let head, let count):
                 if let request = negotiator?.upgradeRequest(head) {
-                    passToHTTP(ready)
-                    ready = 0
-                    guard case .relaying = stage else { return }
+                    guard passEarlierRequests(&ready) else { return }
                     stage = .upgradeWaiting(request, count: count)
                     awaitEarlierResponses()
                 } else if let problem = framing.problem {
@@ -176,8 +174,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 } else if let bytes = head.bytesWithoutUpgrade {
                     // The request has an `Upgrade` header, but is served as normal HTTP. Remove the header. Otherwise
                     // the HTTP decoder would treat everything after this request as another protocol.
-                    passToHTTP(ready)
-                    ready = 0
+                    guard passEarlierRequests(&ready) else { return }
                     held.moveReaderIndex(forwardBy: count)
                     countRequest(head)
                     passToHTTP(ByteBuffer(bytes: bytes))
@@ -211,6 +208,14 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private func countRequest(_ head: RequestHead) {
         requests += 1
         mustSendContinue = head.expectsContinue && framing.isInsideRequest
+    }
+
+    /// Passes on the `count` bytes that precede a request head, and sets `count` to 0. Returns false if the HTTP side
+    /// has rejected these bytes and closed the connection. The head is then no longer in `held`.
+    private func passEarlierRequests(_ count: inout Int) -> Bool {
+        passToHTTP(exchange(&count, with: 0))
+        guard case .relaying = stage else { return false }
+        return true
     }
 
     private func passToHTTP(_ count: Int) {
