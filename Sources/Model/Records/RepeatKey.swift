@@ -2,34 +2,34 @@
 ///
 /// The id alone is not enough. Two anonymous clients, or two browser windows of one user, may both number their
 /// messages from 1.
-package struct RepeatKey: Hashable, Sendable {
-    private let topic: TopicName
-    private let publisher: String
-    package let messageID: String
-    /// A hash of the content, valid only within this process.
-    ///
-    /// The hash is nil for messages that the nodes publish themselves, such as scheduled messages. Two nodes may
-    /// produce different content for the same scheduled message, so only the id is compared.
-    private let digest: Int?
+///
+/// A node keeps up to a million keys, and clients choose the length of topic names and ids. So a key contains no text,
+/// only a hash of 128 bits. The hash is valid only within this process, and clients cannot predict it.
+package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
+    private let low: Int
+    private let high: Int
 
     /// - Parameter event: nil for a table row, because a row's event is chosen by the node and not by the publisher.
     private init(
         topic: TopicName, publisher: String, source: String, messageID: String, event: String?, key: String?,
         payload: [UInt8]
     ) {
-        self.topic = topic
-        self.publisher = publisher
-        self.messageID = messageID
-        guard Self.comparesContent(source: source, publisher) else {
-            digest = nil
-            return
-        }
         var hasher = Hasher()
-        hasher.combine(event)
-        hasher.combine(key)
-        hasher.combine(payload.count)
-        payload.withUnsafeBytes { hasher.combine(bytes: $0) }
-        digest = hasher.finalize()
+        // The name's own hash has only 32 bits, which is too few to tell all topics apart.
+        hasher.combine(topic.text)
+        hasher.combine(publisher)
+        hasher.combine(messageID)
+        if Self.comparesContent(source: source, publisher) {
+            hasher.combine(event)
+            hasher.combine(key)
+            hasher.combine(payload.count)
+            payload.withUnsafeBytes { hasher.combine(bytes: $0) }
+        }
+        // A hasher's state has 256 bits, so one more input gives a second, independent result.
+        var extended = hasher
+        extended.combine(true)
+        low = hasher.finalize()
+        high = extended.finalize()
     }
 
     /// A hash that can be stored in a file. It covers all of the key's fields except the topic. Returns nil for a
@@ -49,7 +49,7 @@ package struct RepeatKey: Hashable, Sendable {
     }
 
     /// Whether the content must be compared, in addition to the id, to recognize a duplicate. This is false for
-    /// messages that the nodes publish themselves.
+    /// messages that the nodes publish themselves: two nodes may produce different content for one scheduled message.
     private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")
     }

@@ -23,7 +23,8 @@ struct RecoveryTests {
         let creation = author.creation()
         let message = author.message(.second, time: 77, expiry: 90_000, id: "m", payload: "{\"å\": [1, 2]}")
         try log.store([creation, message])
-        try log.store([author.message(.second, time: 400_000, id: "n")])
+        let recent = author.message(.second, time: 400_000, id: "n")
+        try log.store([recent])
         var (reopened, recovered) = try Log.open(storage, at: .at(400_001))
         let page = try reopened.follow(at: .at(0))
         #expect(page.messages[0].record.message == message.record.message)
@@ -31,7 +32,7 @@ struct RecoveryTests {
         #expect(recovered.vector == log.vector && recovered.registry == log.registry && recovered.records == 3)
         #expect(recovered.heads == [.news: Cursor([Origin.second.partition: 2])])
         #expect(recovered.lastTimes[Origin.second.node]?.wall == .at(400_000))
-        #expect(recovered.recent.map(\.key.messageID) == ["n"])
+        #expect(recovered.recent.map(\.key) == [recent.record.message.flatMap { RepeatKey($0) }])
         #expect(reopened.durableThrough == 3 && reopened.appendedThrough == 3)
     }
 
