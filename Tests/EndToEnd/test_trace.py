@@ -271,6 +271,16 @@ def test_a_trace_ends_with_its_client(cluster, topic):
     eventually("the traces of disconnected clients have ended", have_ended)
 
 
+def test_a_head_request_leaves_no_trace_running(cluster, topic):
+    path, headers = f"/api/v1/trace?follow=true&topic={topic}", {"Authorization": f"Bearer {ROOT}"}
+    with contextlib.closing(http.client.HTTPConnection(cluster[0].front, timeout=LIMIT)) as connection:
+        # More requests than the number of traces that may run at once.
+        for _ in range(12):
+            connection.request("HEAD", path, headers=headers)
+            answer = connection.getresponse()
+            assert (answer.status, answer.read()) == (200, b"")
+
+
 def test_roost_trace_prints_readable_text(cluster, connect_client, topic):
     def roost(*arguments):
         return [BINARY, "trace", *arguments, "--url", f"http://{cluster[0].front}", "--token", ROOT]

@@ -35,7 +35,10 @@ struct HTTPServing: Sendable {
         let http = HTTP1Channel(
             responder: { request, writer, channel in
                 let isOpen = gate.admitRequest()
-                defer { gate.end() }
+                defer {
+                    (channel as? HTTPStream)?.closeCall()
+                    gate.end()
+                }
                 let source = ApplicationRequestContextSource(channel: channel, logger: logger)
                 var response =
                     isOpen

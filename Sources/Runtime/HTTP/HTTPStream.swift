@@ -93,6 +93,10 @@ final class HTTPStream: Channel, ChannelCore {
         if !isOpen { call.close() }
     }
 
+    /// Ends the registered command, if there is one. Call it when a request is finished. The response's body cannot do
+    /// this, because it does not always run: the response to a HEAD request has none.
+    func closeCall() { call.withLock { $0.take() }?.close() }
+
     /// Passes received bytes to the HTTP handlers.
     func receive(_ bytes: ByteBuffer) { if isActive { pipeline.fireChannelRead(bytes) } }
 
@@ -136,7 +140,7 @@ final class HTTPStream: Channel, ChannelCore {
             pipeline.fireChannelInactive()
             pipeline.fireChannelUnregistered()
         }
-        call.withLock { $0.take() }?.close()
+        closeCall()
         // Remove the handlers later, because one of them may be on the call stack right now.
         eventLoop.execute {
             self.removeHandlers(pipeline: self.pipeline)

@@ -34,7 +34,6 @@ struct QueryEndpoint {
         }
         if case .refused(let refusal) = first { throw refusal }
         let body = ResponseBody { writer in
-            defer { call.close() }
             var text = QueryText()
             var reply: Reply? = first
             while let next = reply {

@@ -20,7 +20,6 @@ extension RESTEndpoint {
         guard let first = await call.next() else { throw Refusal.draining }
         if case .refused(let refusal) = first { throw refusal }
         let body = ResponseBody { [gate] writer in
-            defer { call.close() }
             var reply: Reply? = first
             while let next = reply {
                 try await writer.write(ByteBuffer(bytes: Self.lines(of: next)))
