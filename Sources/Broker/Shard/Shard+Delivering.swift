@@ -8,17 +8,27 @@ extension Shard {
         deliver(batch, &turn)
     }
 
+    /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
+    private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
+
     func deliver(_ batch: [Sequenced], _ turn: inout Turn) {
         var touched: [TopicIndex] = []
-        for item in batch where item.sequence > topics.deliveredThrough {
+        var next = 0
+        while next < batch.count {
+            let item = batch[next]
+            next += 1
+            guard item.sequence > topics.deliveredThrough else { continue }
             topics.deliveredThrough = item.sequence
             if let transition = item.transition { apply(transition, &turn) }
-            guard let message = item.record.message, let topic = topics.index(of: message.topic),
+            guard let message = item.record.message, let topic = topics.indexWithoutCopying(of: message.topic),
                 topics[topic].definition.generation == message.generation
             else { continue }
             deliver(item, message, topic, &turn)
-            let needsFollowUp = topics[topic].hasSilent || topics[topic].hasSelective
-            if needsFollowUp, touched.last != topic { touched.append(topic) }
+            if topics[topic].isUnread {
+                if next < batch.count, !inspectsAllMessages { next = topics.skipUnreadMessages(in: batch, from: next) }
+            } else if topics[topic].hasSilent || topics[topic].hasSelective, touched.last != topic {
+                touched.append(topic)
+            }
         }
         for topic in touched where topics[ifKnown: topic] != nil {
             sendListCursor(topic, &turn)

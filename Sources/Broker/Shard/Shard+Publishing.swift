@@ -47,7 +47,7 @@ extension Shard {
     ) {
         var refusal = check(publish, sessionIndex, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
-        let definition = topics.index(of: publish.topic).map { topics[$0].definition }
+        let definition = topics.indexWithoutCopying(of: publish.topic).map { topics[$0].definition }
         if refusal == nil, let definition, definition.kind == .table {
             do throws(Refusal) {
                 let (message, draft) = try draftRow(publish, definition, sessions[sessionIndex].principal)

@@ -125,7 +125,7 @@ extension Shard {
     func find(
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
-        if let topic = topics.index(of: name) { return topic }
+        if let topic = topics.indexWithoutCopying(of: name) { return topic }
         deliver(ledger.drainMailbox(), &turn)
         return topics.index(of: name)
     }

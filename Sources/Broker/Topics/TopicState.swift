@@ -45,6 +45,19 @@ struct TopicState {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
 
+    /// Whether nothing on this loop needs the topic's messages.
+    var isUnread: Bool { audience == nil && !isNumbered && !holdsGroups && !holdsConsumers }
+
+    /// Marks a new message as delivered if nothing on this loop needs it. Otherwise returns false and changes nothing.
+    mutating func skipIfUnread(_ message: Message, in partition: Partition, sequence: UInt64) -> Bool {
+        guard isUnread, message.row == nil, message.generation == definition.generation,
+            message.offset > delivered[partition]
+        else { return false }
+        delivered.advance(partition, to: message.offset)
+        lastSequence = sequence
+        return true
+    }
+
     /// Whether `cursor` is at or past every message that this loop has delivered.
     func isCovered(by cursor: Cursor) -> Bool { delivered.isCovered(by: cursor) }
 }

@@ -39,6 +39,26 @@ package struct Topics {
         indexes.position(hash: name.shortHash) { states[$0]?.name == name }.map { TopicIndex(rawValue: $0) }
     }
 
+    /// Like ``index(of:)``, for code that runs for every message.
+    ///
+    /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the whole struct.
+    mutating func indexWithoutCopying(of name: TopicName) -> TopicIndex? { index(of: name) }
+
+    /// Marks records as delivered, from the index `start` on, as long as they are messages that nobody on this loop
+    /// reads. This is several times faster than delivering them one by one.
+    ///
+    /// - Returns: the index of the first record that the shard must handle itself.
+    mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int) -> Int {
+        for next in start..<batch.count {
+            let (sequence, record) = (batch[next].sequence, batch[next].record)
+            guard sequence > deliveredThrough, let message = record.message, let topic = index(of: message.topic),
+                states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
+            else { return next }
+            deliveredThrough = sequence
+        }
+        return batch.count
+    }
+
     /// Returns a topic, which must exist.
     subscript(topic: TopicIndex) -> TopicState {
         _read { yield states[topic.rawValue]! }
