@@ -102,8 +102,9 @@ struct LiveAttributes {
 
     /// The fast path: nearly every request names a single topic in `topicName`. Returns nil for anything else.
     private static func singleTopic(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) -> String? {
-        guard topic == nil, name == nil, let text = topicName?.string else { return nil }
-        return text.utf8.contains(UInt8(ascii: ",")) ? nil : text
+        guard topic == nil, name == nil, var text = topicName?.string else { return nil }
+        let isList = text.withUTF8 { $0.contains(UInt8(ascii: ",")) }
+        return isList ? nil : text
     }
 
     private func topics(of texts: [String]) throws(Refusal) -> [TopicName] {

@@ -66,8 +66,11 @@ package struct Slot: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     /// The slot of a topic: 64-bit FNV-1a over the UTF-8 bytes of its name, modulo 64.
     package init(of topic: TopicName) {
+        var text = topic.text
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-        for byte in topic.text.utf8 { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
+        text.withUTF8 { bytes in
+            for byte in bytes { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
+        }
         index = UInt8(hash % UInt64(Slot.topicCount))
     }
 

@@ -43,7 +43,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
         // Compare bytes, not characters. If the source's name starts with a combining mark, Swift joins that mark and
         // the prefix's slash into a single `Character`.
         let prefix = Self.deadLetterPrefix.utf8
-        guard text.utf8.starts(with: prefix), text.utf8.count > prefix.count else { return nil }
+        guard isSystem, text.utf8.starts(with: prefix), text.utf8.count > prefix.count else { return nil }
         return TopicName(checked: String(decoding: text.utf8.dropFirst(prefix.count), as: UTF8.self))
     }
 
@@ -89,7 +89,9 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
         if text.isEmpty { return .empty }
         if text.utf8.count > TopicName.maximumLength { return .tooLong(bytes: text.utf8.count) }
         // Most names need no decoding: all ASCII characters from "-" to "~" are allowed.
-        if text.utf8.allSatisfy({ (UInt8(ascii: "-")...UInt8(ascii: "~")).contains($0) }) { return nil }
+        var text = text
+        let isPlain = text.withUTF8 { $0.allSatisfy { (UInt8(ascii: "-")...UInt8(ascii: "~")).contains($0) } }
+        if isPlain { return nil }
         for scalar in text.unicodeScalars {
             if scalar.value < 0x20 || (0x7F...0x9F).contains(scalar.value) { return .forbidden(scalar) }
             if scalar == "," || scalar == "+" || scalar == "#", !wildcards.unicodeScalars.contains(scalar) {
