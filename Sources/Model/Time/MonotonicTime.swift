@@ -20,13 +20,16 @@ package struct MonotonicTime: Comparable, Hashable, Sendable {
     }
 
     package static func - (later: MonotonicTime, earlier: MonotonicTime) -> Duration {
-        .nanoseconds(later.nanoseconds.subtractingWithSaturation(earlier.nanoseconds))
+        let nanoseconds = later.nanoseconds.subtractingWithSaturation(earlier.nanoseconds)
+        return Duration(attoseconds: Int128(nanoseconds) * 1_000_000_000)
     }
 }
 
 extension Duration {
     /// The duration in nanoseconds, limited to about 292 years.
     package var nanoseconds: Int64 {
+        // `components` divides 128-bit numbers, which is slow. Durations of up to 9 s fit into 64 bits.
+        if let short = Int64(exactly: attoseconds) { return short / 1_000_000_000 }
         let (seconds, attoseconds) = components
         return seconds.multipliedWithSaturation(by: 1_000_000_000).addingWithSaturation(attoseconds / 1_000_000_000)
     }
