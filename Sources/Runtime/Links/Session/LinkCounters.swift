@@ -81,7 +81,10 @@ package struct LinkCounters: Sendable, Equatable {
     package var hellosSent: UInt64 = 0
     /// The latest reason for a drop; nil if nothing was dropped.
     package private(set) var lastReason: DropReason?
-    private var drops = [UInt64](repeating: 0, count: DropReason.allCases.count)
+    private var drops = Self.noDrops
+
+    /// All new counters share this array, because the links create counters for each batch of frames.
+    private static let noDrops = [UInt64](repeating: 0, count: DropReason.allCases.count)
 
     package init() {}
 
@@ -103,7 +106,8 @@ package struct LinkCounters: Sendable, Equatable {
         bytesSent += other.bytesSent
         bytesReceived += other.bytesReceived
         hellosSent += other.hellosSent
+        guard other.lastReason != nil else { return }
         for reason in DropReason.allCases { drops[reason.rawValue] += other.drops[reason.rawValue] }
-        lastReason = other.lastReason ?? lastReason
+        lastReason = other.lastReason
     }
 }

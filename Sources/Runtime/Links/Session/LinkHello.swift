@@ -79,7 +79,7 @@ package struct LinkHello: Equatable, Sendable {
         writer.string(advertised.host)
         writer.u16(versions.highest == versions.lowest ? 0 : UInt16(versions.highest))
         precondition(writer.bytes.count <= length, "the host name must have at most 255 bytes")
-        writer.raw(repeatElement(0, count: length - writer.bytes.count))
+        writer.zeros(length - writer.bytes.count)
         return writer.bytes
     }
 
