@@ -41,8 +41,7 @@ enum LiveReplies {
 
     private static func responseStart(_ reference: RequestReference, isOK: Bool) -> JSONWriter {
         var writer = JSONWriter(reservingCapacity: 256)
-        writer.beginObject(verbatim: #"{"type":"#)
-        writer.string("response")
+        writer.beginObject(verbatim: #"{"type":"response""#)
         if let id = reference.id {
             writer.verbatim(#","id":"#)
             writer.raw(id)

@@ -14,6 +14,8 @@ struct FrameCompressor: ~Copyable {
     private let threshold: Int
     private var standard = Deflater(window: .standard)
     private var narrow = Deflater(window: .narrow)
+    /// The header of the last frame. The array is reused to save an allocation for each frame.
+    private var header: [UInt8] = []
 
     init(threshold: Int) {
         self.threshold = threshold
@@ -47,15 +49,18 @@ struct FrameCompressor: ~Copyable {
         counters[.bytesAfterCompression] += UInt64(isSmaller ? compressed.count : message.count)
         return isSmaller ? compressed : nil
     }
-}
 
-/// A final, unmasked frame with a payload.
-private func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
-    var header: [UInt8] = []
-    header.reserveCapacity(FrameEncoder.longestHeader)
-    FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: payload.count, into: &header)
-    var frame = ByteBufferAllocator().buffer(capacity: header.count + payload.count)
-    frame.writeBytes(header)
-    frame.writeBytes(payload)
-    return frame
+    /// A final, unmasked frame with a payload.
+    private mutating func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
+        header.removeAll(keepingCapacity: true)
+        FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: payload.count, into: &header)
+        let (start, size) = (header.count, header.count + payload.count)
+        var frame = ByteBufferAllocator().buffer(capacity: size)
+        frame.writeWithUnsafeMutableBytes(minimumWritableBytes: size) { [header] room in
+            header.withUnsafeBytes { room.copyMemory(from: $0) }
+            payload.withUnsafeBytes { UnsafeMutableRawBufferPointer(rebasing: room[start...]).copyMemory(from: $0) }
+            return size
+        }
+        return frame
+    }
 }
