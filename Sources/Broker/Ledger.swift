@@ -51,6 +51,9 @@ package protocol Ledger: AnyObject {
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
 
+    /// Lets ordinary messages enter this loop's mailbox without waking the loop, until it next empties the mailbox.
+    func suspendWakeups()
+
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.
     func drainMailbox() -> [Sequenced]
 
@@ -98,6 +101,9 @@ extension Ledger {
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}
+
+    /// The default for ledgers that always wake their loop.
+    package func suspendWakeups() {}
 
     /// Publishes a message to a system topic. If the topic does not exist, creates it first.
     func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {

@@ -8,6 +8,9 @@ extension Shard {
         deliver(batch, &turn)
     }
 
+    /// Whether anybody on this loop waits for new messages.
+    package var hasReceivers: Bool { topics.hasFollowers || inspectsAllMessages }
+
     /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
     private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
 

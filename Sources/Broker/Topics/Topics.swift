@@ -35,6 +35,9 @@ package struct Topics {
 
     var count: Int { indexes.count }
 
+    /// Whether any topic has a follower.
+    var hasFollowers: Bool { !followed.isEmpty }
+
     package func index(of name: TopicName) -> TopicIndex? {
         indexes.position(hash: name.shortHash) { states[$0]?.name == name }.map { TopicIndex(rawValue: $0) }
     }

@@ -7,6 +7,10 @@ package struct LoopMailboxes: Sendable {
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 512
 
+    /// While a loop's wakeups are suspended, it is still woken if more bytes than this are queued: 128 KiB. That is at
+    /// most 256 records, so the loop can deliver them in one step.
+    static let suspendedLimit = 128 << 10
+
     private var boxes: [Box]
 
     private struct Box {
@@ -14,6 +18,7 @@ package struct LoopMailboxes: Sendable {
         /// How many of the records were already taken.
         var start = 0
         var bytes = 0
+        var areWakeupsSuspended = false
     }
 
     package init(loops: Int) {
@@ -23,16 +28,22 @@ package struct LoopMailboxes: Sendable {
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
 
-    /// Adds a batch to every mailbox. Returns the loops that must be woken because their mailbox was empty.
+    /// Adds a batch to every mailbox. Returns the loops that must be woken: normally those whose mailbox was empty.
     ///
     /// - Parameter caller: the loop that adds the batch. It is awake, so it is never in the result.
     package mutating func append(_ batch: [Sequenced], from caller: Int? = nil) -> [Int] {
         guard !batch.isEmpty else { return [] }
         let cost = Self.cost(of: batch)
         var woken: [Int] = []
+        let canWait = boxes.contains { $0.areWakeupsSuspended } && batch.allSatisfy { Self.canWait($0.record) }
         for loop in boxes.indices {
+            var needsWakeup = boxes[loop].records.isEmpty
+            if boxes[loop].areWakeupsSuspended {
+                needsWakeup = !canWait || boxes[loop].bytes + cost > Self.suspendedLimit
+                boxes[loop].areWakeupsSuspended = !needsWakeup
+            }
+            if needsWakeup, loop != caller { woken.append(loop) }
             if boxes[loop].records.isEmpty {
-                if loop != caller { woken.append(loop) }
                 // Share the batch's storage instead of copying it.
                 boxes[loop].records = batch
             } else {
@@ -42,6 +53,12 @@ package struct LoopMailboxes: Sendable {
         }
         return woken
     }
+
+    /// Stops waking a loop for ordinary messages, until the loop next empties its mailbox. Other records still wake it,
+    /// such as changes to topics and messages of system topics.
+    package mutating func suspendWakeups(of loop: Int) { boxes[loop].areWakeupsSuspended = true }
+
+    private static func canWait(_ record: Record) -> Bool { record.message?.topic.isSystem == false }
 
     /// Removes and returns all records queued for a loop.
     package mutating func drain(_ loop: Int) -> [Sequenced] {

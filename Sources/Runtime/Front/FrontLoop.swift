@@ -66,6 +66,7 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
+    private var polling = MailboxPolling()
     /// Pages of messages that were read from the log and must still be passed to the broker. The queue stays short,
     /// because each session has only a few reads in progress.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
@@ -240,6 +241,12 @@ package final class FrontLoop {
     }
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
+        if polling.isActive {
+            // A request must see all messages that this node has received. No effects may run before the requests,
+            // because a reply can submit further requests.
+            polling.stop()
+            shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
+        }
         shard.execute(requests, at: settings.clock(), into: &effects)
         // If the requests published messages, those messages are now in this loop's mailbox. Deliver them without
         // waiting for a wakeup.
@@ -250,25 +257,43 @@ package final class FrontLoop {
     func mailboxFilled() {
         // If a delivery is already scheduled, wait for it. It was delayed on purpose, so that the loop can check its
         // sockets.
-        if !isDeliveryDue { deliver() }
+        guard !isDeliveryDue else { return }
+        deliver()
+        if !shard.hasReceivers, polling.noteWakeup(at: settings.clock().monotonic) { startPolling() }
+    }
+
+    /// Replaces the wakeups for new messages with a timer. See ``MailboxPolling``.
+    private func startPolling() {
+        guard !isDeliveryDue, !isStopping else { return }
+        ledger.suspendWakeups()
+        guard polling.start() else { return }
+        eventLoop.assumeIsolated().scheduleTask(in: MailboxPolling.interval.timeAmount) { [port] in
+            guard let loop = port.confined, loop.polling.timerFired() else { return }
+            if loop.deliver(), !loop.shard.hasReceivers { loop.startPolling() }
+        }
     }
 
     /// Delivers a limited number of records from the mailbox. If more records remain, or if the time limit
     /// (``DeliveryTurn``) is reached, schedules the next delivery for later. The loop can then check its sockets first.
-    private func deliver() {
+    ///
+    /// - Returns: whether there were any records.
+    @discardableResult
+    private func deliver() -> Bool {
+        polling.stop()
         let now = settings.clock()
         turn.startSlice(at: now.monotonic)
         let (batch, hasMore) = ledger.drainMailbox(atMost: DeliveryTurn.slice)
         if !batch.isEmpty { shard.deliver(batch, at: now, into: &effects) }
         executeEffects()
         let isOver = turn.end(at: settings.clock().monotonic)
-        guard hasMore || isOver, !isDeliveryDue else { return }
+        guard hasMore || isOver, !isDeliveryDue else { return !batch.isEmpty }
         isDeliveryDue = true
         if isOver {
             pause.then { self.continueDelivery() }
         } else {
             eventLoop.assumeIsolated().execute { self.continueDelivery() }
         }
+        return !batch.isEmpty
     }
 
     private func continueDelivery() {
@@ -414,6 +439,7 @@ package final class FrontLoop {
     }
 
     func deliver(_ peerMessage: PeerMessage) {
+        if polling.isActive { deliver() }
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
@@ -516,6 +542,11 @@ package final class FrontLoop {
             }
         } while !effects.isEmpty
         isExecuting = false
+        if polling.isActive, shard.hasReceivers {
+            // Emptying the mailbox turns the wakeups on again.
+            polling.stop()
+            port.wake()
+        }
         if !isFlushScheduled { endTurn() }
         scheduleWakeUp()
     }

@@ -143,6 +143,8 @@ package final class SharedLedger: Sendable {
         }
     }
 
+    func suspendWakeups(of loop: Int) { state.withLock { $0.mailboxes.suspendWakeups(of: loop) } }
+
     func drainMailbox(_ loop: Int) -> [Sequenced] { state.withLock { $0.mailboxes.drain(loop) } }
 
     func drainMailbox(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
@@ -247,6 +249,8 @@ package final class LoopLedger: Ledger, Sendable {
     package func endTurn() {
         if mustWakeLog.exchange(false, ordering: .relaxed) { shared.wakeLog() }
     }
+
+    package func suspendWakeups() { shared.suspendWakeups(of: loop) }
 
     package func drainMailbox() -> [Sequenced] { shared.drainMailbox(loop) }
 

@@ -4,8 +4,10 @@ import Testing
 
 @Suite("The event loops' mailboxes")
 struct LoopMailboxesTests {
-    private func records(_ sequences: ClosedRange<UInt64>, payload: Int = 1) throws -> [Sequenced] {
-        let topic = try TopicName("news")
+    private func records(_ sequences: ClosedRange<UInt64>, payload: Int = 1, to name: String = "news") throws
+        -> [Sequenced]
+    {
+        let topic = try TopicName(name)
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         return sequences.map { sequence in
             let message = Message(
@@ -37,6 +39,27 @@ struct LoopMailboxesTests {
         #expect(taken == Array(1..<next))
         #expect(mailboxes.drain(1).map(\.sequence) == Array(1..<next), "the other loop's box is its own")
         #expect(mailboxes.drain(0, atMost: count) == ([], false))
+    }
+
+    @Test("do not wake a loop for messages while its wakeups are suspended")
+    func suspends() throws {
+        var mailboxes = LoopMailboxes(loops: 2)
+        mailboxes.suspendWakeups(of: 0)
+        #expect(mailboxes.append(try records(1...2)) == [1])
+        #expect(mailboxes.append(try records(3...4)).isEmpty)
+        #expect(mailboxes.drain(0, atMost: 10).batch.map(\.sequence) == [1, 2, 3, 4])
+        #expect(mailboxes.append(try records(5...5)) == [0], "emptying the mailbox ends the suspension")
+    }
+
+    @Test(
+        "wake a suspended loop once for a system topic or for many bytes",
+        arguments: [("$groups", 1), ("news", 200_000)])
+    func endsSuspension(topic: String, payload: Int) throws {
+        var mailboxes = LoopMailboxes(loops: 1)
+        mailboxes.suspendWakeups(of: 0)
+        #expect(mailboxes.append(try records(1...1)).isEmpty)
+        #expect(mailboxes.append(try records(2...2, payload: payload, to: topic)) == [0])
+        #expect(mailboxes.append(try records(3...3, payload: payload, to: topic)).isEmpty)
     }
 
     @Test("wake a loop if its mailbox was empty, but not if the mailbox still held records")
