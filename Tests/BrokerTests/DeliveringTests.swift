@@ -25,6 +25,21 @@ struct DeliveringTests {
         #expect(bench.lines(client) == [])
     }
 
+    @Test("keeps the offsets of topics without subscribers, and delivers the messages between theirs")
+    func unread() {
+        bench.create("t")
+        bench.create("unread")
+        let (client, late) = (bench.open(0), bench.open(1))
+        bench.send(.follow("t"), from: client)
+        for name in ["unread", "unread", "t", "unread", "unread", "t", "unread", "unread"] { bench.publish(name, "7") }
+        bench.deliver()
+        #expect(bench.lines(client).dropFirst(2) == ["event t A:1 7", "event t A:2 7"])
+        bench.send(.follow("unread"), from: late)
+        bench.publish("unread", "8")
+        bench.deliver()
+        #expect(bench.lines(late).dropFirst() == ["subscribed unread {A:6}", "event unread A:7 8"])
+    }
+
     @Test("compares fields as JSON values and takes a payload that is no object for one without fields")
     func equality() {
         bench.create("t")

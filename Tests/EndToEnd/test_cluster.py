@@ -48,6 +48,21 @@ def test_history_is_the_same_on_every_node(three, connect_client, topic):
     assert histories[1] == histories[0] and histories[2] == histories[0]
 
 
+def test_a_subscriber_can_join_a_busy_topic_at_a_node_without_subscribers(three, connect_client, topic):
+    """Such a node's event loops poll for messages, and must be woken again once they have a subscriber."""
+    writer, reader = connect_client(three[0]), connect_client(three[1])
+    writer.create(topic)
+    three.await_topic(topic)
+    for number in range(100):
+        writer.replicate(topic, number)
+    reader.subscribe(topic, since="beginning")
+    for number in range(100, 120):
+        writer.replicate(topic, number)
+    assert [event["data"] for event in reader.take(120)] == list(range(120))
+    writer.replicate(topic, "last")
+    assert reader.event()["data"] == "last"
+
+
 def test_a_publish_with_ack_replicated_succeeds(three, connect_client, topic):
     client = connect_client(three[0])
     client.create(topic)
