@@ -2,16 +2,13 @@ import Model
 
 /// The cluster as one node sees it: its members, and what is replicated between them.
 ///
-/// The control thread owns the control plane. ``Membership`` and ``Replication`` are independent of each other, and the
-/// control plane links them. It opens connections to members that become alive, and tells replication which members are
-/// dead.
+/// The control thread owns the control plane. ``Membership`` runs apart from it, so that gossip never waits for
+/// ``Replication``. The control plane links the two. It opens connections to members that become alive, and tells
+/// replication which members are dead.
 package struct ControlPlane {
+    /// The copy from the latest ``Input/membership(_:_:)``.
     package private(set) var membership: Membership
     package private(set) var replication: Replication
-    private var membershipEffects: [MembershipEffect] = []
-    /// A cache of `membership.nextDeadline`, because that value is needed after every frame. It is nil if membership
-    /// may have changed.
-    private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
     /// When to disconnect from removed members; nil if no disconnect is pending. It is set once a removal is synced.
@@ -36,11 +33,8 @@ package struct ControlPlane {
 
     /// An event that the control plane must process.
     package enum Input: Sendable {
-        /// Join the nodes at these addresses.
-        case join([HostPort])
-        /// A node has answered a gossip hello.
-        case met(NodeID, boot: Boot, at: HostPort)
-        case packet([UInt8], from: NodeID, at: HostPort)
+        /// The membership has handled an input, with these effects. The caller has already sent the packets and hellos.
+        indirect case membership(Membership, [MembershipEffect])
         /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
         case frame([UInt8], from: NodeID, boot: Boot)
@@ -65,32 +59,19 @@ package struct ControlPlane {
         case reportLivingPeers
         /// Whether the disk accepts records.
         case accepting(Bool)
-        /// The node is shutting down normally. It remains a member.
-        case stopping
         /// The node is about to leave the cluster permanently. When it later learns that it was removed, it keeps
         /// running for a while instead of stopping at once.
         case leaving
-        /// The node leaves the cluster and announces its departure.
-        case left
         /// The node's departure is cancelled.
         case staying
         /// Time has passed.
         case tick
-
-        /// Whether this kind of input occurs for every batch of messages. These frequent inputs never change
-        /// membership.
-        fileprivate var isDataPath: Bool {
-            switch self {
-            case .frame, .sequenced, .synced: true
-            default: false
-            }
-        }
     }
 
     /// An action that the caller of the control plane must perform. Actions are performed in order.
     package enum Effect: Sendable {
-        case gossip([UInt8], to: NodeID, boot: Boot, at: HostPort)
-        case greet(HostPort)
+        /// Pass these removed members to ``Membership/remove(_:at:into:)``.
+        case removeMembers(Set<NodeID>)
         case connect(NodeID, at: HostPort)
         case disconnect(NodeID)
         case memberChanged(Member, from: MemberState?)
@@ -110,9 +91,7 @@ package struct ControlPlane {
 
     /// When the next ``Input/tick`` is due.
     package mutating func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        let deadline = membershipDeadline ?? membership.nextDeadline
-        membershipDeadline = deadline
-        return min(deadline, replication.nextDeadline(after: now))
+        min(departuresAt ?? .distantFuture, replication.nextDeadline(after: now))
     }
 
     /// Whether there is a lane (a replication connection) to any peer.
@@ -132,13 +111,10 @@ package struct ControlPlane {
         _ input: Input, at now: MonotonicTime, ledger: any ReplicaLedger, into effects: inout [Effect]
     ) {
         var turn = ReplicationTurn(at: now, ledger: ledger)
-        if !input.isDataPath { membershipDeadline = nil }
         switch input {
-        case .join(let seeds): membership.join(seeds, at: now, into: &membershipEffects)
-        case .met(let node, let boot, let hostPort):
-            membership.helloAnswered(node, boot: boot, at: hostPort, at: now, into: &membershipEffects)
-        case .packet(let packet, let node, let hostPort):
-            membership.receive(packet[...], from: node, at: hostPort, at: now, into: &membershipEffects)
+        case .membership(let latest, let changes):
+            membership = latest
+            apply(changes, in: &turn, into: &effects)
         case .opened(let node, let boot, let version):
             replication.opened(node, boot: boot, version: version, in: &turn)
         case .frame(let frame, let node, let boot):
@@ -166,13 +142,10 @@ package struct ControlPlane {
         case .peerMessage(let envelope): replication.route(envelope, in: &turn)
         case .reportLivingPeers: toldPeers = nil
         case .accepting(let isAccepting): replication.isAccepting = isAccepting
-        case .stopping: membership.announceAway(at: now, into: &membershipEffects)
         case .leaving: isLeaving = true
-        case .left: membership.leave(at: now, into: &membershipEffects)
         case .staying: isLeaving = false
         case .tick:
-            takeDepartures(in: &turn)
-            membership.advance(to: now, into: &membershipEffects)
+            takeDepartures(in: &turn, into: &effects)
             replication.advance(in: &turn)
         }
         collectEffects(&turn, into: &effects)
@@ -187,24 +160,24 @@ package struct ControlPlane {
 
     /// Reads the removed members from the registry (the replicated cluster metadata), and reports them to membership
     /// and replication.
-    private mutating func takeDepartures(in turn: inout ReplicationTurn) {
+    private mutating func takeDepartures(in turn: inout ReplicationTurn, into effects: inout [Effect]) {
         guard let due = departuresAt, due <= turn.now else { return }
         departuresAt = nil
         let registry = turn.ledger.registry
         let others = Set(registry.departed.keys).subtracting([membership.local.id])
         replication.depart(others, in: &turn)
         let isOwn = registry.departed[membership.local.id] != nil && !isLeaving
-        membership.remove(isOwn ? others.union([membership.local.id]) : others, at: turn.now, into: &membershipEffects)
+        effects.append(.removeMembers(isOwn ? others.union([membership.local.id]) : others))
     }
 
-    /// Converts the effects of membership and replication to effects of the control plane. Also tells replication which
-    /// members have changed.
-    private mutating func collectEffects(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
-        for effect in membershipEffects {
+    /// Converts the effects of membership to effects of the control plane. Also tells replication which members have
+    /// changed.
+    private mutating func apply(
+        _ changes: [MembershipEffect], in turn: inout ReplicationTurn, into effects: inout [Effect]
+    ) {
+        for effect in changes {
             switch effect {
-            case .send(let packet, let node, let boot, let hostPort):
-                effects.append(.gossip(packet, to: node, boot: boot, at: hostPort))
-            case .greet(let hostPort): effects.append(.greet(hostPort))
+            case .send, .greet: break
             case .changed(let member, let before): changed(member, from: before, in: &turn, into: &effects)
             case .isolated(let seeds): effects.append(.isolated(seeds))
             case .conflict(let node, _): effects.append(.conflict(node))
@@ -213,7 +186,10 @@ package struct ControlPlane {
             case .malformed(let error, let node): effects.append(.malformed(error, from: node))
             }
         }
-        membershipEffects.removeAll(keepingCapacity: true)
+    }
+
+    /// Converts the effects of replication to effects of the control plane.
+    private mutating func collectEffects(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
         // Update the event loops' list of peers first. A loop must know that a peer is unreachable before its
         // undelivered messages to that peer are returned.
         reportLivingPeers(into: &effects)

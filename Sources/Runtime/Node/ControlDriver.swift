@@ -7,7 +7,8 @@ import Synchronization
 /// What the control plane can ask the rest of the node to do.
 package protocol ControlPlaneHost: AnyObject, Sendable {
     var bus: NanomsgBus { get }
-    var gossip: GossipSocket { get }
+    /// Tells the membership which members an operator has removed.
+    func removeMembers(_ nodes: Set<NodeID>)
     /// Reads records from the log, to send them to a peer. The reply is nil if the log cannot be read.
     func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void)
     /// Reads the ring buffer of a memory topic for a peer.
@@ -36,12 +37,12 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func reportRemoval()
 }
 
-/// Runs the control plane (membership and replication) on its own event loop, and performs the I/O that it requests.
+/// Runs the control plane on its own event loop, and performs the I/O that it requests.
 ///
 /// A separate loop keeps the node responsive to its peers while the client loops are busy.
 package final class ControlDriver: Sendable {
     private let loop: any EventLoop
-    private let inbox = Mutex(Inbox())
+    private let inbox: Mutex<Inbox>
     private let confirmations = Mutex<[UInt64: @Sendable () -> Void]>([:])
     private let core: NIOLoopBoundBox<Core>
     /// Set by ``end()``. Later requests are refused, because a stopped event loop would drop them and leave the caller
@@ -61,9 +62,13 @@ package final class ControlDriver: Sendable {
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
+        /// When the loop last began to process the inbox.
+        var lastRun: MonotonicTime
 
         /// Records can be queued without waking the control loop, but only up to this many bytes: 1 MiB.
         static let quietByteLimit = 1 << 20
+
+        init(at now: MonotonicTime) { lastRun = now }
 
         var isEmpty: Bool { inputs.isEmpty && records.isEmpty }
 
@@ -126,6 +131,7 @@ package final class ControlDriver: Sendable {
         logger: Logger
     ) async throws {
         self.loop = loop
+        inbox = Mutex(Inbox(at: clock().monotonic))
         core = try await loop.submit {
             NIOLoopBoundBox(
                 Core(plane: plane, ledger: ledger, clock: clock, logger: logger), eventLoop: loop)
@@ -141,6 +147,9 @@ package final class ControlDriver: Sendable {
             self.drain()
         }
     }
+
+    /// When the loop last began to process its inputs.
+    var lastRun: MonotonicTime { inbox.withLock { $0.lastRun } }
 
     /// Enqueues an input and wakes the loop. Can be called from any thread.
     package func post(_ input: ControlPlane.Input) { post([input]) }
@@ -260,6 +269,7 @@ package final class ControlDriver: Sendable {
         for isFirstPass in [true, false] {
             let inputs = inbox.withLock { inbox in
                 inbox.isWakeRequested = isFirstPass
+                inbox.lastRun = now
                 return inbox.drain()
             }
             core.handle(Self.merged(inputs), at: now)
@@ -327,9 +337,7 @@ package final class ControlDriver: Sendable {
         var frames: [(NodeID, [UInt8])] = []
         for effect in core.value.takeEffects() {
             switch effect {
-            case .gossip(let packet, let node, let boot, let hostPort):
-                host.gossip.send(packet, to: node, boot: boot, at: hostPort)
-            case .greet(let hostPort): host.gossip.sendHello(to: hostPort)
+            case .removeMembers(let nodes): host.removeMembers(nodes)
             case .connect(let node, let hostPort): host.bus.connect(node, at: hostPort)
             case .disconnect(let node): host.bus.disconnect(node)
             case .memberChanged(let member, let before):
@@ -419,15 +427,6 @@ extension ControlPlane.Input {
         case .opened(let node, let boot, let version): self = .opened(node, boot: boot, version: version)
         case .frame(let node, let boot, let frame): self = .frame(frame, from: node, boot: boot)
         case .writable, .closed: return nil
-        }
-    }
-
-    /// Converts a gossip event. Returns nil for `.refused`, which is only logged for the operator.
-    init?(_ event: GossipEvent) {
-        switch event {
-        case .met(let node, let boot, let hostPort): self = .met(node, boot: boot, at: hostPort)
-        case .packet(let node, _, let hostPort, let packet): self = .packet(packet, from: node, at: hostPort)
-        case .refused: return nil
         }
     }
 }

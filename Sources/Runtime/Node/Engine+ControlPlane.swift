@@ -19,6 +19,10 @@ extension Engine: ControlPlaneHost {
         log.ring(read, reply: reply)
     }
 
+    package func removeMembers(_ nodes: Set<NodeID>) {
+        membership.update { membership, now, effects in membership.remove(nodes, at: now, into: &effects) }
+    }
+
     package func restore(_ records: [Record]) { log.repair(records) }
 
     package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { log.resolve(run, outcome) }

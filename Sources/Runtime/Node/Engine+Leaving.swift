@@ -45,7 +45,7 @@ extension Engine {
         let isKept = await awaitControl(Self.departureTimeout) { plane, now in
             plane.replication.syncedThrough >= sequence && (plane.isReleased || plane.isHandedOver(at: now))
         }
-        control.post(.left)
+        membership.update { membership, now, effects in membership.leave(at: now, into: &effects) }
         guard isKept else {
             let sentence =
                 "this node has left, but no other member has confirmed it in time: on another node, run roost cluster forget"

@@ -17,6 +17,7 @@ package final class Engine: Sendable {
     let log: LogThread
     let queries: QueryService
     let control: ControlDriver
+    let membership: MembershipDriver
     package let bus: NanomsgBus
     package let gossip: GossipSocket
     let logMonitor: LogMonitor
@@ -82,10 +83,11 @@ package final class Engine: Sendable {
             id: run.node, name: settings.name, boot: boot, epochMilliseconds: UInt64(run.epoch.start.milliseconds),
             gossip: settings.advertisedGossip, bus: settings.advertisedBus, fronts: settings.advertisedFronts,
             wireVersion: settings.versions.highest)
+        let alone = Membership(
+            local: local, settings: settings.membership, random: RandomSource(seed: systemLinkRandom()),
+            at: clock().monotonic)
         let plane = ControlPlane(
-            membership: Membership(
-                local: local, settings: settings.membership, random: RandomSource(seed: systemLinkRandom()),
-                at: clock().monotonic),
+            membership: alone,
             replication: Replication(
                 settings: replication, own: run.origin, vector: recovered.vector, sequence: recovered.lastSequence,
                 members: max(1, recovered.registry.members.keys.count { $0 != run.node } + 1)))
@@ -93,6 +95,7 @@ package final class Engine: Sendable {
             loop: group.next(), plane: plane, ledger: PeerLedger(shared: ledger) { [log] in log.skip($0) },
             clock: clock,
             logger: logger)
+        membership = MembershipDriver(alone, control: control, clock: clock)
         queues.connect(log: log, control: control)
         logMonitor.connect(control: control)
 
@@ -106,18 +109,19 @@ package final class Engine: Sendable {
         }
         do {
             gossip = try GossipSocket(identity: link, keys: settings.keys, listen: settings.gossip) {
-                [control, logger] events in
+                [membership, logger] events in
                 for case .refused(let hostPort, let reason) in events {
                     logger.warning(
                         "refused a node that wants to join: \(reason.remedy)", metadata: ["address": "\(hostPort)"])
                 }
-                control.post(events.compactMap(ControlPlane.Input.init))
+                membership.receive(events)
             }
         } catch {
             bus.close()
             throw error
         }
         counting = Mutex(nil)
+        membership.start(gossip)
         control.start(self)
         log.beginRepairs()
         let now = clock().wall
@@ -154,7 +158,7 @@ package final class Engine: Sendable {
     /// Stops waiting after `timeout` or when `isOver` returns true.
     package func join(timeout: Duration, unless isOver: () -> Bool = { false }) async throws -> Bool {
         guard !settings.join.isEmpty else { return true }
-        control.post(.join(settings.join))
+        membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
         let deadline = settings.clock().monotonic + timeout
         while settings.clock().monotonic < deadline, !isOver() {
             if try await control.inspect({ plane, _ in plane.members.count > 1 }) { return true }
@@ -175,7 +179,7 @@ package final class Engine: Sendable {
             runner = nil
         }
         audit.update(isLast: true)
-        control.post(.stopping)
+        membership.update { membership, now, effects in membership.announceAway(at: now, into: &effects) }
         let deadline = settings.clock().monotonic + timeout
         while settings.clock().monotonic < deadline {
             guard let isBusy = try? await control.inspect({ plane, now in plane.hasUnreceivedFrames(at: now) }), isBusy
@@ -183,6 +187,9 @@ package final class Engine: Sendable {
             do { try await Task.sleep(for: .milliseconds(20)) } catch { break }
         }
         bus.close()
+        do { try await membership.stop() } catch {
+            logger.warning("the timer of the membership did not stop cleanly", metadata: ["error": "\(error)"])
+        }
         gossip.close()
         if await !queries.close() { logger.warning("some queries did not end in time and are aborted") }
         log.close()

@@ -23,7 +23,8 @@ extension VirtualProcess {
         case (.sealed(let bytes, let target), .gossip):
             guard target == boot else { return }
             guard links.gossip[peer] == peerBoot else { return greet(peer, .gossip) }
-            post(.packet(bytes, from: id(of: peer), at: VirtualLinks.hostPort(of: peer)))
+            let (sender, hostPort) = (id(of: peer), VirtualLinks.hostPort(of: peer))
+            updateMembership { $0.receive(bytes[...], from: sender, at: hostPort, at: $1, into: &$2) }
         }
     }
 
@@ -112,7 +113,8 @@ extension VirtualProcess {
         }
         guard echo == boot else { return }
         links.gossip[peer] = peerBoot
-        post(.met(id(of: peer), boot: peerBoot, at: VirtualLinks.hostPort(of: peer)))
+        let (sender, hostPort) = (id(of: peer), VirtualLinks.hostPort(of: peer))
+        updateMembership { $0.helloAnswered(sender, boot: peerBoot, at: hostPort, at: $1, into: &$2) }
     }
 
     private func id(of index: Int) -> NodeID { NodeID(rawValue: UInt64(index + 1)) }

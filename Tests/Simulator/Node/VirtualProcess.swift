@@ -12,6 +12,7 @@ package final class VirtualProcess {
     let ledger: VirtualLedger
     package let disk: VirtualDisk
     package private(set) var plane: ControlPlane
+    private var membership: Membership
     var links = VirtualLinks()
     private(set) var front: Front?
     /// Event loops were told that all records up to this local sequence number are stored.
@@ -51,9 +52,9 @@ package final class VirtualProcess {
                 epochMilliseconds: UInt64(started.milliseconds), gossip: hostPort, bus: hostPort,
                 fronts: [],
                 wireVersion: LaneFrame.formatVersion)
+            membership = Membership(local: local, settings: node.settings.membership, random: random, at: world.now)
             plane = ControlPlane(
-                membership: Membership(
-                    local: local, settings: node.settings.membership, random: random, at: world.now),
+                membership: membership,
                 replication: Replication(
                     settings: node.settings.replication, own: origin, vector: recovered.vector,
                     sequence: recovered.lastSequence,
@@ -96,7 +97,8 @@ package final class VirtualProcess {
             sequencer.introduce(name: name, at: wall, into: &batch)
         }
         disk.beginRepairs()
-        post(.join(node.index == 0 ? [VirtualLinks.hostPort(of: 1)] : [VirtualLinks.hostPort(of: 0)]))
+        let seed = VirtualLinks.hostPort(of: node.index == 0 ? 1 : 0)
+        updateMembership { $0.join([seed], at: $1, into: &$2) }
         sayHello()
         front?.start()
         post(.reportLivingPeers)
@@ -138,6 +140,23 @@ package final class VirtualProcess {
         runControlPlane()
     }
 
+    /// Changes the membership, sends the resulting packets, and reports the change to the control plane.
+    func updateMembership(_ body: (inout Membership, MonotonicTime, inout [MembershipEffect]) -> Void) {
+        guard isRunning else { return }
+        var effects: [MembershipEffect] = []
+        body(&membership, world.now, &effects)
+        for effect in effects {
+            switch effect {
+            case .send(let packet, let peer, let peerBoot, _): sendGossip(packet, to: peer, boot: peerBoot)
+            case .greet(let hostPort):
+                guard let peer = VirtualLinks.index(at: hostPort) else { continue }
+                world.transmit(.hello(echo: nil), .gossip, from: node.index, boot: boot, to: peer)
+            case .changed, .isolated, .conflict, .removed, .malformed: break
+            }
+        }
+        post(.membership(membership, effects))
+    }
+
     /// Processes all waiting inputs of the control plane.
     func runControlPlane() {
         guard !isHandling, isRunning else { return }
@@ -155,11 +174,13 @@ package final class VirtualProcess {
     }
 
     private func scheduleTick() {
-        let deadline = max(plane.nextDeadline(after: world.now), world.now + .microseconds(10))
+        let next = min(membership.nextDeadline, plane.nextDeadline(after: world.now))
+        let deadline = max(next, world.now + .microseconds(10))
         guard deadline < tickAt else { return }
         tickAt = deadline
         world.at(deadline) { [weak self] in
             guard let self, isRunning, tickAt == deadline else { return }
+            updateMembership { $0.advance(to: $1, into: &$2) }
             tickAt = .distantFuture
             post(.tick)
         }
@@ -167,10 +188,7 @@ package final class VirtualProcess {
 
     private func perform(_ effect: ControlPlane.Effect) {
         switch effect {
-        case .gossip(let packet, let peer, let peerBoot, _): sendGossip(packet, to: peer, boot: peerBoot)
-        case .greet(let hostPort):
-            guard let peer = VirtualLinks.index(at: hostPort) else { return }
-            world.transmit(.hello(echo: nil), .gossip, from: node.index, boot: boot, to: peer)
+        case .removeMembers(let nodes): updateMembership { $0.remove(nodes, at: $1, into: &$2) }
         case .connect(let peer, _): links.targets.insert(Self.index(of: peer))
         case .disconnect(let peer): links.targets.remove(Self.index(of: peer))
         case .memberChanged(let member, _):
