@@ -59,8 +59,10 @@ package struct ShardSettings: Sendable {
     /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
     /// - If the new topic's owner has few topics (less than 5% of the limit), the limit is 25% higher.
     /// - If an admin creates a topic on first use, for example by publishing to it, the limit is also 25% higher.
-    /// - If an admin creates a topic explicitly, no limit applies.
+    /// - If an admin creates a topic explicitly, only ``topicCeiling`` applies.
     package var topics = 1_000_000
+    /// The most topics that fit into the node's memory; default unlimited. Not even an admin can create more.
+    package var topicCeiling = Int.max
     /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
     /// connections; default 10,000.
     package var namesPerTurn = 10_000

@@ -291,10 +291,14 @@ extension Shard {
         if preview.owner != defaultOwner, !access.isAdmin(principal) {
             return .permissionDenied(action: "set another owner", topic: create.name.text)
         }
-        if !access.isAdmin(principal), topics.index(of: create.name) == nil,
-            let refusal = capacityRefusal(limit: settings.topics, owner: preview.owner, principal)
-        {
-            return refusal
+        if topics.index(of: create.name) == nil {
+            if !access.isAdmin(principal) {
+                if let refusal = capacityRefusal(limit: settings.topics, owner: preview.owner, principal) {
+                    return refusal
+                }
+            } else if topics.count >= settings.topicCeiling, !create.name.isTopLevelSystem {
+                return tooManyTopics
+            }
         }
         guard create.kind == .table else { return Self.retentionRefusal(create.retention) }
         if create.durability == .memory {
@@ -327,7 +331,14 @@ extension Shard {
         let own = access.isAdmin(principal) ? 0 : topics.countsOfOwners[owner, default: 0]
         let extra = reserve(beyond: settings.topics, forUserWith: own)
         if extra > 0, topics.count < settings.topics + extra { return nil }
-        return .unavailable("the cluster has \(topics.count) topics and cannot create more: delete unused topics")
+        return tooManyTopics
+    }
+
+    private var tooManyTopics: Refusal {
+        let needsMemory = topics.count >= settings.topicCeiling || settings.topics < ShardSettings().topics
+        return .unavailable(
+            "the cluster has \(topics.count) topics and cannot create more: delete unused topics"
+                + (needsMemory ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
     }
 
     /// Returns the reason why a retention is invalid; nil if it is valid. A limit of 0 is invalid, because it would

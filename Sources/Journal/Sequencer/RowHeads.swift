@@ -12,6 +12,8 @@ struct RowHeads: Sendable {
     /// How many rows each publisher has added above the limit. The counts start at zero after a restart, because the
     /// log's index does not store who published a row.
     private var reserveUse: [String: Int] = [:]
+    /// See ``Sequencer/isShortOfMemory``.
+    var isShortOfMemory = false
 
     init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {
         self.limit = limit
@@ -45,9 +47,7 @@ struct RowHeads: Sendable {
             var readers = known?.readers
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
             let copy = RowVersion(revision: 0, readers: readers)
-            guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else {
-                return .failure(.rowLimit(limit))
-            }
+            guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else { return .failure(noRoom) }
             return .success(Change(version: copy, event: event))
         }
         let version: RowVersion
@@ -57,10 +57,12 @@ struct RowHeads: Sendable {
         case .failure(.unknown): return .failure(.rowUnknown)
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
-        guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(.rowLimit(limit)) }
+        guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(noRoom) }
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }
+
+    private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
 
     private func hasRoom(for version: RowVersion, key: String, after known: RowHead?, _ draft: Draft) -> Bool {
         // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
@@ -70,10 +72,11 @@ struct RowHeads: Sendable {
         let weight = RowSize.weight(key: key, readers: version.readers, former: version.former)
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
-        if growth <= 0 || excess <= 0 { return true }
+        if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
         // Always allow restricting a public row to a few readers, even though storing their names can make it count as
         // one more row.
         if let known, known.readers == nil, growth == 1 { return true }
+        guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
         return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
     }

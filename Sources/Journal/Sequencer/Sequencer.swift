@@ -50,6 +50,12 @@ package struct Sequencer: Sendable {
     /// The number of known table rows, including deleted ones. A large row counts as several: see ``RowSize``.
     package var rowCount: Int { rows.count }
 
+    /// While this is true, the node's clients cannot add topics or rows. The records of peers are still accepted.
+    package var isShortOfMemory: Bool {
+        get { rows.isShortOfMemory }
+        set { rows.isShortOfMemory = newValue }
+    }
+
     /// The number of message ids that are remembered to recognize duplicates.
     package var recentCount: Int { recent.count }
 
@@ -192,6 +198,7 @@ package struct Sequencer: Sendable {
         into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard registry.topic(name) == nil else { return .failure(.topicExists) }
+        if isShortOfMemory, source == nil, !name.isTopLevelSystem { return .failure(.shortOfMemory) }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
             // Repeat the deletion of the source's earlier generations. A peer that still has one of them would let its

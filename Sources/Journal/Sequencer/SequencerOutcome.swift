@@ -16,6 +16,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowUnknown
     /// The node has reached its limit of rows.
     case rowLimit(Int)
+    /// The node has no memory for another topic or row.
+    case shortOfMemory
 }
 
 /// What happened to a peer's record.

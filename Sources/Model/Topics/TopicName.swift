@@ -27,6 +27,10 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
         normalForm.isComposed ? self : TopicName(checked: String(decoding: text.composedBytes, as: UTF8.self))
     }
 
+    /// Whether this is a system topic with only one level, such as `$groups`. The node's own topics have such names, so
+    /// limits on memory do not stop their creation.
+    package var isTopLevelSystem: Bool { isSystem && !text.utf8.contains(UInt8(ascii: "/")) }
+
     /// The prefix of dead-letter topics. For example, the dead letters of `orders` go to `$dead/orders`.
     package static let deadLetterPrefix = "$dead/"
 

@@ -58,7 +58,8 @@ package final class Engine: Sendable {
         let queues = LogAndControlQueues()
         let clock = settings.clock
         ledger = SharedLedger(
-            sequencer: Sequencer(start: SequencerStart(origin: run.origin, recovered: recovered)),
+            sequencer: Sequencer(
+                start: SequencerStart(origin: run.origin, recovered: recovered), settings: settings.sequencer),
             loops: settings.loops,
             clock: { clock().wall }, queues: queues)
         var diskLogger = logger

@@ -26,6 +26,7 @@ package struct EngineSettings: Sendable {
     package var replicas: Int
     /// The wire format versions to use with peers. Tests lower this to act as an older build.
     package var versions = WireVersions.spoken
+    package var sequencer = SequencerSettings()
     package var log = LogSettings()
     package var logThread = LogThread.Settings()
     package var queries = QuerySettings()

@@ -132,8 +132,8 @@ package enum Node {
             throw failure(error, configuration)
         }
         warn(configuration, logger)
-        let memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports] limit in
-            Task { await MemoryGuard(limit: limit, ports: ports, logger: logger).run() }
+        let memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
+            Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
         }
         let hasJoined = try await engine.join(timeout: timeout) { start.isStopRequested }
         if !hasJoined, !start.isStopRequested {
@@ -307,6 +307,7 @@ extension EngineSettings {
             loops: configuration.loops, messageLimit: configuration.limits.messageBytes,
             replicas: configuration.replicas)
         versions = configuration.wireVersions
+        if let shares = configuration.memoryShares { sequencer.rows = shares.rows }
         logThread.scrubRate = configuration.scrubBytesPerSecond
         logThread.scrubInterval = configuration.scrubInterval
         queries.time = configuration.limits.queryTime
@@ -321,6 +322,7 @@ extension ShardSettings {
     init(_ configuration: NodeConfiguration) {
         self.init()
         messageBytes = configuration.limits.messageBytes
+        if let shares = configuration.memoryShares { (topics, topicCeiling) = (shares.topics, shares.topicCeiling) }
         subscriptionsPerConnection = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond
         requestBurst = configuration.limits.requestBurst

@@ -80,6 +80,9 @@ package final class SharedLedger: Sendable {
     /// `reason` in the error. Pass nil to accept writes again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
+    /// Makes this node refuse new topics and rows from its clients, or accept them again.
+    func setShortOfMemory(_ isShort: Bool) { state.withLock { $0.sequencer.isShortOfMemory = isShort } }
+
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
     /// the event loops, the log and the control plane.
     ///
@@ -289,7 +292,14 @@ extension Refusal {
             self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")
         case .rowLimit(let limit):
-            self = .unavailable("this node has reached its limit of \(limit) table rows (large rows count as several)")
+            self = .unavailable(
+                "this node has reached its limit of \(limit) table rows (large rows count as several): "
+                    + "delete unused tables"
+                    + (limit < SequencerSettings().rows ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
+        case .shortOfMemory:
+            self = .unavailable(
+                "this node has no memory for new topics or rows: delete unused topics and tables, "
+                    + "or give the nodes more memory (limits.memory-bytes)")
         }
     }
 }

@@ -213,6 +213,27 @@ struct RowTests {
         #expect(sequencer.rowCount == 2)
     }
 
+    @Test("adds no rows or topics while memory is short, except those of peers and of the node itself")
+    func shortOfMemory() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        func refusalOfCreating(_ name: String) throws -> SequencerRefusal? {
+            let result = sequencer.create(
+                try TopicName(name), kind: .stream, durability: .disk, owner: "", groups: [],
+                settings: TopicSettings(), at: wall, into: &batch)
+            if case .failure(let refusal) = result { return refusal }
+            return nil
+        }
+        _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
+        sequencer.isShortOfMemory = true
+        #expect(sequencer.publish(draft("b", "1"), at: wall, into: &batch) == .failure(.shortOfMemory))
+        _ = try sequencer.publish(draft("a", "2"), at: wall, into: &batch).get()
+        #expect(sequencer.admit(record("c", revision: 1, position: 1, after: 0), at: wall, into: &batch) == .taken)
+        let refusals = try ["new", "$pusher/1/room", "orders", "$groups"].map(refusalOfCreating)
+        #expect(refusals == [.shortOfMemory, .shortOfMemory, .topicExists, nil])
+        sequencer.isShortOfMemory = false
+        _ = try sequencer.publish(draft("b", "1"), at: wall, into: &batch).get()
+    }
+
     @Test("creates no rows above its limit, but accepts those of peers")
     func bound() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 2), [])

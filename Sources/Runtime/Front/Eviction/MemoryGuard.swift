@@ -8,10 +8,14 @@ import NIOCore
 /// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
 /// has. The guard acts only if the measured memory of the process is above the limit. It uses estimates only to choose
 /// the connections (``EvictionOrder``). Estimates alone would be too high, because connections share large messages.
+///
+/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This covers what
+/// ``MemoryShares`` cannot foresee, such as topics with unusually long names.
 struct MemoryGuard: Sendable {
     /// The memory limit of the process in bytes.
     let limit: Int
     let ports: [FrontPort]
+    let ledger: SharedLedger
     let logger: Logger
 
     /// The fastest growth of memory that the guard expects, in bytes per millisecond (about 2 GB/s). The guard measures
@@ -31,17 +35,22 @@ struct MemoryGuard: Sendable {
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
             if resident <= limit {
                 emergency = MemoryEmergency(limit: limit)
+                ledger.setShortOfMemory(false)
             } else {
                 let start = ContinuousClock.now
                 let used = Self.trimHeap()
                 let isEmergency = emergency.isReached(at: used)
                 let hasEvicted = used > limit ? await evict(used: used, isEmergency: isEmergency) : false
+                if !hasEvicted { ledger.setShortOfMemory(used > limit) }
                 // A check that finds nothing to close would be repeated for ever. Let it use a tenth of the time.
                 if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
                 if used > limit, !hasEvicted, start >= nextWarning {
                     nextWarning = start + Self.warningInterval
                     logger.warning(
-                        "the node is above limits.memory-bytes, but its connections use little: give it more memory",
+                        """
+                        the node is above limits.memory-bytes, but its connections use little: it refuses new topics \
+                        and table rows; give it more memory
+                        """,
                         metadata: ["used": "\(used)", "limit": "\(limit)"])
                 }
             }

@@ -1,0 +1,58 @@
+"""A small node refuses new topics and table rows before they fill its memory."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from bystanders import MEBIBYTE
+from cluster import Cluster
+from live import Refused, live
+from tokens import auth_flags, token
+from wire import Wire, masked
+
+EVE, ADA, ROOT = token("eve", ["user"]), token("ada", ["user"]), token("root", ["admin"])
+MEMORY = 128 * MEBIBYTE
+BATCH = 500
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {MEMORY}}}\n"), token=ROOT) as cluster:
+        yield cluster[0]
+
+
+def fill(node, user, method, attributes):
+    """Repeats a request with a new number for `%d`, until the node says that it has no room. Returns that error."""
+    request = json.dumps({"id": 1, "method": method, "attributes": attributes})
+    with closing(Wire(node, token=user)) as wire:
+        for first in range(0, MEMORY // 1_000, BATCH):
+            numbers = range(first, first + BATCH)
+            wire.socket.sendall(b"".join(masked(0x81, (request % number).encode()) for number in numbers))
+            replies = []
+            while len(replies) < BATCH:
+                replies += [reply for reply in wire.receive() if '"ok":' in reply]
+            for reply in replies:
+                if "limits.memory-bytes" in reply:
+                    return reply
+    pytest.fail("the node has accepted everything")
+
+
+def test_topics_cannot_fill_the_memory(node):
+    assert "delete unused topics" in fill(node, EVE, "create-topic", {"topicName": "eve-%d"})
+    with live(node, EVE) as eve, live(node, ADA) as ada:
+        eve.publish("eve-0", "existing topics work")
+        ada.create("others-have-room")
+    assert "delete unused topics" in fill(node, ROOT, "create-topic", {"topicName": "root-%d"})
+
+
+def test_rows_cannot_fill_the_memory(node):
+    with live(node, EVE) as eve, live(node, ADA) as ada:
+        eve.create("eve", kind="table")
+        assert "delete unused tables" in fill(node, EVE, "publish", {"topicName": "eve", "key": "%d", "message": 1})
+        with pytest.raises(Refused, match="table rows"):
+            eve.publish("eve", 1, key="new")
+        eve.publish("eve", "existing rows work", key="0")
+        ada.create("ada", kind="table")
+        ada.publish("ada", "others have room", key="0")
