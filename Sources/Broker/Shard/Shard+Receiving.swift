@@ -10,15 +10,23 @@ extension Shard {
     }
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
+    ///
+    /// - Parameter mayStopEarly: whether to stop at ``ShardSettings/subscriptionUpdatesPerTurn``.
+    /// - Returns: the number of processed requests; at least one, if there are any.
+    @discardableResult
     package func execute(
-        _ requests: [(connection: ConnectionID, request: Request)], at now: Now,
+        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, at now: Now,
         into effects: inout [ShardEffect]
-    ) {
+    ) -> Int {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         applyTopicChanges(&turn)
+        subscriptionUpdates = 0
         var publishes = PublishBatch()
+        var count = 0
         for (connection, request) in requests {
+            if mayStopEarly, subscriptionUpdates > settings.subscriptionUpdatesPerTurn { break }
+            count += 1
             guard let sessionIndex = sessions.index(of: connection) else { continue }
             if sessions.chargeRequest(of: connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
@@ -30,6 +38,7 @@ extension Shard {
             }
         }
         sequence(&publishes, &turn)
+        return count
     }
 
     private func perform(

@@ -25,6 +25,8 @@ package final class Shard {
     var subscriptions: Subscriptions
     /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
+    /// How many subscriptions were updated because topics changed, since the current batch of requests began.
+    var subscriptionUpdates = 0
     var rowDeletions: RowDeletions
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements

@@ -30,6 +30,9 @@ package struct ShardSettings: Sendable {
     /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
     /// default 256, which takes about a millisecond.
     package var topicsPerTurn = 256
+    /// Creating, changing or deleting a topic updates every subscription that matches it. After this many updates, a
+    /// client's further requests wait until the loop has served its other clients; default 2,048.
+    package var subscriptionUpdatesPerTurn = 2_048
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
     /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.

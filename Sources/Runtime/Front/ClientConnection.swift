@@ -109,6 +109,12 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
+    /// Whether some of the client's requests wait until the loop has served its other clients.
+    var hasPostponedRequests: Bool { false }
+
+    /// Submits all postponed requests at once.
+    func submitPostponedRequests() {}
+
     /// Records why the connection ends, for operators.
     func recordEnd(because reason: String) { if endReason == nil { endReason = reason } }
 
@@ -140,6 +146,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if let connection { loop.stopDirectSend(connection) }
         _ = outbound.takeAll()
         backlog = nil
+        submitPostponedRequests()
         for branch in branchConnections { loop.closed(branch) }
         if let connection {
             submitDialectRequests(dialect.finalRequests().map { (connection, $0) })
@@ -227,7 +234,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
             isMoving = true
             stopReading()
             let deadline = loop.settings.clock().monotonic + Self.moveLimit
-            wait(until: { [loop] in loop.pendingCount(of: $0) == 0 }, deadline: deadline) { [self] in
+            let isIdle = { [self] in !hasPostponedRequests && loop.pendingCount(of: $0) == 0 }
+            wait(until: isIdle, deadline: deadline) { [self] in
                 discardBacklog()
                 notify(.draining(retryAfter: delay, nodes: nodes))
                 close(code: 1012, "\(delay.milliseconds)")

@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 import Dialects
 import Model
 import NIOCore
@@ -31,6 +32,11 @@ class DuplexConnection: ClientConnection {
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
+    /// Requests that wait until the loop has served its other clients, because earlier requests changed topics that
+    /// have many subscriptions. The node does not read from the client meanwhile, which bounds this queue.
+    private var postponedRequests = Deque<(connection: ConnectionID, request: Request)>()
+    /// The maximum number of postponed requests that are submitted together.
+    private static let resumedAtOnce = 256
 
     override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
         translator = dialect as? any TranslatingDialect
@@ -44,20 +50,64 @@ class DuplexConnection: ClientConnection {
         branches = nil
     }
 
-    func submit(_ requests: inout [(connection: ConnectionID, request: Request)]) {
+    /// Submits the requests, or queues them behind the postponed ones.
+    private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
-        let replyBytes = loop.queuedReplies.bytes
-        loop.submit(requests)
+        if hasPostponedRequests {
+            postponedRequests += requests
+        } else {
+            execute(requests, mayPostpone: mayPostpone)
+            if hasPostponedRequests {
+                setReading(false)
+                loop.pause.then { self.resumeRequests() }
+            }
+        }
         requests = []
-        if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
-    /// Submits the requests. Also charges the rate limit for client messages that gave the broker no work (`noOps`).
+    /// Submits the last requests of a socket read. Also charges the rate limit for client messages that gave the broker
+    /// no work (`noOps`).
     func submit(_ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages) {
         if let connection {
             for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
         }
+        submit(&requests, mayPostpone: true)
+    }
+
+    /// Submits the postponed requests and then `requests`. Call it before a step that must not overtake them.
+    func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
+        submitPostponedRequests()
         submit(&requests)
+    }
+
+    override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
+        if hasPostponedRequests { postponedRequests += requests } else { super.submitDialectRequests(requests) }
+    }
+
+    override var hasPostponedRequests: Bool { !postponedRequests.isEmpty }
+
+    override func submitPostponedRequests() {
+        guard hasPostponedRequests else { return }
+        execute(Array(exchange(&postponedRequests, with: [])), mayPostpone: false)
+    }
+
+    private func resumeRequests() {
+        let next = Array(postponedRequests.prefix(Self.resumedAtOnce))
+        postponedRequests.removeFirst(next.count)
+        if !next.isEmpty { execute(next, mayPostpone: true) }
+        guard !hasPostponedRequests else { return loop.pause.then { self.resumeRequests() } }
+        postponedRequests = []  // Releases the memory.
+        if stage == .open, mayRead { setReading(true) }
+    }
+
+    private func execute(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
+        let replyBytes = loop.queuedReplies.bytes
+        if mayPostpone {
+            loop.submit(requests, postponing: { postponedRequests.prepend(contentsOf: $0) })
+        } else {
+            loop.submit(requests)
+        }
+        if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
     private func awaitControlPlane() {
@@ -77,7 +127,14 @@ class DuplexConnection: ClientConnection {
     // MARK: Steps of the dialect
 
     func perform(_ steps: [DialectStep], _ requests: inout [(connection: ConnectionID, request: Request)]) {
-        for step in steps { perform(step, .text, &requests) }
+        for step in steps {
+            switch step {
+            // This answer must not overtake the replies to the client's earlier requests.
+            case .send, .sendBinary: submitPostponedRequests()
+            default: break
+            }
+            perform(step, .text, &requests)
+        }
     }
 
     /// Performs a step that the protocol adapter returned. Consecutive requests are submitted together.
@@ -100,7 +157,7 @@ class DuplexConnection: ClientConnection {
             requests.append((connection, Self.rateLimitCharge))
             requests.append((session, request))
         case .end(let branch):
-            submit(&requests)
+            submitAll(&requests)
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
             submit(&requests)
@@ -109,7 +166,7 @@ class DuplexConnection: ClientConnection {
             submit(&requests)
             writeReply(frame(.binary, bytes))
         case .close(let code, let reason):
-            submit(&requests)
+            submitAll(&requests)
             close(code: code, reason)
         case .logIn(let user, let password, let reference): logIn(user: user, password: password, reference)
         case .setReading(let isReading):
@@ -224,6 +281,7 @@ class DuplexConnection: ClientConnection {
     /// Whether the node may read from the client's socket.
     var mayRead: Bool {
         !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving && !hasTooManyUnreadReplies
+            && !hasPostponedRequests
     }
 
     override func hasRoom() {

@@ -241,16 +241,32 @@ package final class FrontLoop {
     }
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
-        if polling.isActive {
-            // A request must see all messages that this node has received. No effects may run before the requests,
-            // because a reply can submit further requests.
-            polling.stop()
-            shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
-        }
+        catchUpIfPolling()
         shard.execute(requests, at: settings.clock(), into: &effects)
         // If the requests published messages, those messages are now in this loop's mailbox. Deliver them without
         // waiting for a wakeup.
         deliver()
+    }
+
+    /// Like ``submit(_:)``, but stops early if the requests change topics that have many subscriptions.
+    ///
+    /// - Parameter postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
+    func submit(
+        _ requests: [(connection: ConnectionID, request: Request)],
+        postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>) -> Void
+    ) {
+        catchUpIfPolling()
+        let count = shard.execute(requests, mayStopEarly: true, at: settings.clock(), into: &effects)
+        if count < requests.count { postpone(requests[count...]) }
+        deliver()
+    }
+
+    /// Passes the waiting messages to the broker, because a request must see all messages that this node has received.
+    /// The effects run only after the requests, because a reply can submit further requests.
+    private func catchUpIfPolling() {
+        guard polling.isActive else { return }
+        polling.stop()
+        shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
     }
 
     /// Called when the mailbox is no longer empty.

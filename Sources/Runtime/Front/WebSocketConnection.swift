@@ -95,7 +95,7 @@ final class WebSocketConnection: DuplexConnection {
         guard stage != .closed else { return }
         awaitsReader = mustAwaitReader
         guard !awaitsReader else { return }
-        guard !awaitsControlPlane else { return decodePostponed(at: .now() + Self.turnPause) }
+        guard !awaitsControlPlane, !hasPostponedRequests else { return decodePostponed(at: .now() + Self.turnPause) }
         guard loop.postponedInputResumes <= .now() else { return decodePostponed(at: loop.postponedInputResumes) }
         let bytes = postponed
         postponed = []
@@ -176,7 +176,7 @@ final class WebSocketConnection: DuplexConnection {
                 guard !isUnauthenticated || countBeforeAuthentication(bytes) else { continue }
                 guard let steps = dialect.steps(forBinary: bytes) else {
                     writePongs(&pongs, &pongCount)
-                    submit(&requests)
+                    submitAll(&requests)
                     loop.counters[.violations] += 1
                     close(.unsupportedData, "only text messages are supported")
                     continue
@@ -200,7 +200,7 @@ final class WebSocketConnection: DuplexConnection {
                 loop.pingAnswered(connection, number)
             case .close(let code, _):
                 writePongs(&pongs, &pongCount)
-                submit(&requests)
+                submitAll(&requests)
                 peerClosed(code)
             }
         }

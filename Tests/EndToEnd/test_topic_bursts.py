@@ -1,0 +1,39 @@
+"""A client creates many topics at once, and each of them matches the wildcards of many subscribers."""
+
+import json
+from contextlib import ExitStack, closing
+
+import pytest
+
+from cluster import Cluster
+from live import live
+from wire import Wire, masked
+
+SUBSCRIBERS, TOPICS = 100, 200
+
+
+def request(method, **attributes):
+    return masked(0x81, json.dumps({"method": method, "attributes": attributes}).encode())
+
+
+@pytest.mark.parametrize("ending", [b"", masked(0x88, b"")], ids=["stays", "closes"])
+def test_every_subscriber_gets_the_first_message_of_every_topic(monkeypatch, ending):
+    """The node postpones most of these requests, to serve other clients in between."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as cluster, ExitStack() as stack:
+        *others, publisher = (stack.enter_context(closing(Wire(cluster[0]))) for _ in range(SUBSCRIBERS))
+        for wire in others:
+            wire.say("subscribe", topicName="rooms/#", id="wildcard")
+            wire.answer("wildcard")
+        subscriber = stack.enter_context(live(cluster[0]))
+        subscriber.ask("subscribe", topicName="rooms/#")
+        frames = (
+            request("create-topic", topicName=f"rooms/{number}")
+            + request("publish", topicName=f"rooms/{number}", message=number)
+            for number in range(TOPICS)
+        )
+        publisher.socket.sendall(b"".join(frames) + ending)
+        assert [event["data"] for event in subscriber.take(TOPICS)] == list(range(TOPICS))
+        if not ending:
+            publisher.say("list-topic", id="again")
+            publisher.answer("again")
