@@ -368,8 +368,16 @@ package final class PeerLedger: ReplicaLedger, Sendable {
             names.count == filters.count
             ? names.compactMap { registry.topic($0) } : registry.entries.compactMap(\.live)
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }
-        guard !topics.isEmpty else { return [] }
-        return shared.read { sequencer in
+        return stride(from: 0, to: topics.count, by: Self.topicsPerLock).flatMap { start in
+            highWatermarks(of: topics[start...].prefix(Self.topicsPerLock))
+        }
+    }
+
+    /// How many topics are looked up while the lock is held. All publishers wait meanwhile.
+    private static let topicsPerLock = 1_024
+
+    private func highWatermarks(of topics: ArraySlice<TopicDefinition>) -> [HighWatermark] {
+        shared.read { sequencer in
             topics.compactMap { topic in
                 let partition = Partition(origin: sequencer.origin, generation: topic.generation)
                 let offset = sequencer.heads(of: topic.name)[partition]
