@@ -1,10 +1,10 @@
 import Broker
 import Journal
 
-/// Derives the limits on topics and table rows from a node's memory. The node cannot free their memory by itself, so
-/// they must never fill it.
+/// Derives the limits on topics, table rows and message ids from a node's memory. Closing connections does not free
+/// their memory, so they must never fill it.
 ///
-/// Topics may use half of the memory, and rows a quarter. The rest is for connections and caches.
+/// Topics may use half of the memory, rows a quarter, and message ids a quarter.
 package struct MemoryShares {
     /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
     private static let topicBytes = 1_200
@@ -12,6 +12,8 @@ package struct MemoryShares {
     private static let topicBytesPerLoop = 130
     /// The memory of a row that counts as one (see `RowSize`), with the longest key of such a row.
     private static let rowBytes = 800
+    /// The memory of a remembered message id.
+    private static let messageIDBytes = 256
 
     /// The most topics that fit into the memory: ``ShardSettings/topicCeiling``.
     package let topicCeiling: Int
@@ -19,6 +21,8 @@ package struct MemoryShares {
     package let topics: Int
     /// The normal limit on rows: ``SequencerSettings/rows``.
     package let rows: Int
+    /// The most message ids that the node remembers: ``SequencerSettings/capacity``.
+    package let messageIDs: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -27,6 +31,7 @@ package struct MemoryShares {
         topics = min(ShardSettings().topics, topicCeiling / 4 * 3)
         // Users with few rows may exceed the normal limit by a quarter too.
         rows = min(SequencerSettings().rows, bytes / 5 / Self.rowBytes)
+        messageIDs = min(SequencerSettings().capacity, bytes / 4 / Self.messageIDBytes)
     }
 }
 

@@ -307,7 +307,10 @@ extension EngineSettings {
             loops: configuration.loops, messageLimit: configuration.limits.messageBytes,
             replicas: configuration.replicas)
         versions = configuration.wireVersions
-        if let shares = configuration.memoryShares { sequencer.rows = shares.rows }
+        if let shares = configuration.memoryShares {
+            sequencer.rows = shares.rows
+            (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
+        }
         logThread.scrubRate = configuration.scrubBytesPerSecond
         logThread.scrubInterval = configuration.scrubInterval
         queries.time = configuration.limits.queryTime

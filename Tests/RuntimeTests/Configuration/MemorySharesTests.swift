@@ -1,0 +1,18 @@
+import Runtime
+import Testing
+
+@Suite("The shares of the memory")
+struct MemorySharesTests {
+    @Test("leaves a large node its usual limits")
+    func large() {
+        let shares = MemoryShares(bytes: 8 << 30, loops: 8)
+        #expect([shares.topics, shares.rows, shares.messageIDs] == [1_000_000, 1_000_000, 1_000_000])
+    }
+
+    @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
+    func small(loops: Int) {
+        let shares = MemoryShares(bytes: 32 << 20, loops: loops)
+        for limit in [shares.topics, shares.rows, shares.messageIDs] { #expect((1..<40_000).contains(limit)) }
+        #expect(shares.topics + shares.topics / 4 < shares.topicCeiling)
+    }
+}
