@@ -31,7 +31,9 @@ package struct RecordTail {
     package subscript(index: Int) -> Sequenced { records[index - base] }
 
     package mutating func append(_ record: Sequenced) {
-        records.append(record)
+        // Keep only what peers need. The record's effect on this node, such as a topic's transition, takes much memory.
+        records.append(
+            Sequenced(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
         lastSequence = record.sequence
         bytes += Self.cost(of: record.record)
         while bytes > limit, records.count > 1 { dropFirst() }
