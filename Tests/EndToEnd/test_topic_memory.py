@@ -9,11 +9,10 @@ from wire import Wire, masked
 
 BATCH = 200
 # This many topics are created before the measurement. They fill the caches of recent records, which have a fixed size.
-WARM_UP = 80_000
+WARM_UP = 40_000
 MEASURED = 80_000
-# The limit per topic. We measured 770 bytes: about 600 for the topic itself, and the rest for memory that was freed
-# when arrays grew.
-BYTES_EACH = 1_000
+# The limit per topic. We measured 490 bytes, because the hash tables double during the measurement.
+BYTES_EACH = 600
 
 
 def add_topics(wire, numbers):
