@@ -13,15 +13,24 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
 
     /// How many connections a loop accepts before it serves its other sockets.
     private static let acceptsPerTick = 32
+    /// How long the acceptor waits when the system has no descriptor or memory for a new socket.
+    private static let shortagePause = TimeAmount.milliseconds(100)
 
     let descriptor: CInt
+    private let eventLoop: any EventLoop
     private let poller: SocketPoller
     private let fronts: [FrontPort]
     private let service: ListenerService
     private var nextFront = 0
+    /// Ends the current pause. See ``shortagePause``.
+    private var pauseTimer: Scheduled<Void>?
 
-    init(_ descriptor: CInt, poller: SocketPoller, fronts: [FrontPort], service: ListenerService) {
+    init(
+        _ descriptor: CInt, on eventLoop: any EventLoop, poller: SocketPoller, fronts: [FrontPort],
+        service: ListenerService
+    ) {
         self.descriptor = descriptor
+        self.eventLoop = eventLoop
         self.poller = poller
         self.fronts = fronts
         self.service = service
@@ -31,8 +40,7 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
         var address = sockaddr_storage()
         for _ in 0..<Self.acceptsPerTick {
             let socket = roost_accept(descriptor, &address)
-            // After an error, the poller reports the listening socket again if connections are still waiting.
-            guard socket >= 0 else { return }
+            guard socket >= 0 else { return acceptFailed(with: errno) }
             let (front, peer) = (fronts[nextFront], NetworkAddress(address))
             nextFront = (nextFront + 1) % fronts.count
             if front.eventLoop.inEventLoop {
@@ -43,7 +51,19 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
         }
     }
 
+    /// The poller reports the listening socket again while connections are waiting. During a shortage, that would keep
+    /// the loop busy, so the acceptor pauses.
+    private func acceptFailed(with code: CInt) {
+        guard code == EMFILE || code == ENFILE || code == ENOBUFS || code == ENOMEM else { return }
+        poller.setReading(false, of: descriptor)
+        pauseTimer?.cancel()
+        pauseTimer = eventLoop.assumeIsolated().scheduleTask(in: Self.shortagePause) {
+            self.poller.setReading(true, of: self.descriptor)
+        }
+    }
+
     func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
+        pauseTimer.take()?.cancel()
         if context.channel.isActive { poller.remove(descriptor) }
         context.close(mode: mode, promise: promise)
     }

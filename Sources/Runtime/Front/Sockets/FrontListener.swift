@@ -54,7 +54,7 @@ package struct FrontListener: Sendable {
             // When SwiftNIO takes over an existing socket, it calls `listen` again and so shortens the listen queue to
             // 128. In a large burst, some connections would then fail, or wait a second or more. Restore the length.
             guard Glibc.listen(descriptor, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }
-            let acceptor = Acceptor(descriptor, poller: poller, fronts: fronts, service: service)
+            let acceptor = Acceptor(descriptor, on: front.eventLoop, poller: poller, fronts: fronts, service: service)
             try pipeline.addHandler(acceptor)
             try poller.add(acceptor)
         }.get()

@@ -1,0 +1,29 @@
+"""A node has no file descriptor left for a new connection."""
+
+import resource
+import socket
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from cluster import LIMIT, Cluster, eventually
+
+
+def loops_are_asleep(node):
+    states = [(task / "stat").read_text() for task in Path(f"/proc/{node.process.pid}/task").iterdir()]
+    return all(") S " in state for state in states if "(NIO-ELT-" in state)
+
+
+def test_a_client_waits_for_a_free_descriptor_without_keeping_the_node_busy():
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        address = urlsplit(node.url)
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+        # Only the standard streams are below this limit, so no descriptor can become free.
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        with socket.create_connection((address.hostname, address.port), LIMIT) as client:
+            client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            # One look is not enough, because it may come before the loop has woken up.
+            for _ in range(100):
+                eventually("the event loops sleep", lambda: loops_are_asleep(node))
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+            assert client.recv(8) == b"HTTP/1.1"
