@@ -10,6 +10,7 @@
 #include <linux/seccomp.h>
 #include <signal.h>
 #include <spawn.h>
+#include <stdbool.h>
 #include <stddef.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
@@ -84,6 +85,11 @@ static inline void roost_worker_filter_system_calls(void) {
     struct sock_fprog program = {sizeof filter / sizeof filter[0], filter};
     prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
     prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program, 0, 0);
+}
+
+/// Whether the system supports filters on system calls. If it does, it tries to read the filter and finds none.
+static inline bool roost_worker_can_filter_system_calls(void) {
+    return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, NULL, 0, 0) != 0 && errno == EFAULT;
 }
 
 #undef ROOST_AUDIT_ARCH

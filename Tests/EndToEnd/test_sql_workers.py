@@ -1,10 +1,14 @@
 """Tests the worker processes in which queries run. Whatever happens to a worker, only its own query fails."""
 
+import ctypes
+import errno
 import json
 import os
+import platform
 import re
 import shutil
 import signal
+import struct
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -168,6 +172,35 @@ def test_a_worker_inherits_nothing_and_is_confined(monkeypatch):
         # The filter on system calls applies only to the thread that has installed it.
         assert status_of(worker.name)["Threads"] == "1"
         assert re.search(rf"Max data size\s+{256 << 20}\s+{256 << 20}", (worker / "limits").read_text())
+
+
+def hide_seccomp():
+    """Makes `prctl(PR_SET_SECCOMP)` fail in this thread and its future children, as on a system without seccomp."""
+    set_seccomp, set_no_new_privileges, filter_mode = 22, 38, 2
+    load, skip_unless, answer = 0x20, 0x15, 0x06
+    steps = [
+        (load, 0, 0, 0),  # the number of the system call
+        (skip_unless, 0, 3, {"x86_64": 157, "aarch64": 167}[platform.machine()]),  # prctl
+        (load, 0, 0, 16),  # its first argument
+        (skip_unless, 0, 1, set_seccomp),
+        (answer, 0, 0, 0x0005_0000 | errno.EINVAL),
+        (answer, 0, 0, 0x7FFF_0000),  # allow
+    ]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    prctl = ctypes.CDLL(None).prctl
+    assert prctl(set_no_new_privileges, 1, 0, 0, 0) == 0
+    assert prctl(set_seccomp, filter_mode, struct.pack("HP", len(steps), ctypes.addressof(code)), 0, 0) == 0
+
+
+def test_a_node_warns_only_if_it_cannot_confine_its_workers():
+    def warns():
+        with one_node() as node:
+            assert_healthy(node)
+            return "no seccomp filters" in node.log.read_text()
+
+    assert not warns()
+    with ThreadPoolExecutor(1, initializer=hide_seccomp) as thread:
+        assert thread.submit(warns).result()
 
 
 def test_a_confined_worker_has_the_time_zone_and_random_numbers(monkeypatch):

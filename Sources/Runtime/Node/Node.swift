@@ -257,6 +257,10 @@ package enum Node {
                 "test-endpoints is on: /echo returns everything that it receives; never use this in production",
                 metadata: ["listen": "\(configuration.listen)"])
         }
+        if !WorkerProcess.canBeConfined {
+            logger.warning(
+                "this system has no seccomp filters: through a bug in SQLite, a query could read this node's files")
+        }
         for path in configuration.secretFiles where isReadableByEveryone(path) {
             logger.warning(
                 "every user of this machine can read a secret file: run chmod 600 on it",

@@ -15,6 +15,9 @@ final class WorkerProcess {
     /// The only variables that a worker inherits. Others can contain secrets.
     private static let inheritedVariables = ["LD_LIBRARY_PATH", "TZ", "TZDIR"]
 
+    /// Whether this system lets a worker restrict its system calls.
+    static var canBeConfined: Bool { roost_worker_can_filter_system_calls() }
+
     /// - Parameter frameLimit: the size of the largest frame to accept from the worker, in bytes.
     init(frameLimit: Int) throws(QueryStop) {
         var ends: [CInt] = [-1, -1]
