@@ -42,7 +42,7 @@ package protocol Dialect: AnyObject {
     var messageLimit: Int? { get }
 
     /// Whether a short message can keep ``steps(for:)`` busy for a long time. If so, the connection processes one
-    /// message at a time, and regularly yields to other connections. Default: false.
+    /// message at a time, so that it can yield to other connections after each. Default: false.
     var hasCostlyMessages: Bool { get }
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.

@@ -28,7 +28,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var stage = Stage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
-    /// Nil once the connection has closed.
+    /// Nil once the socket has closed. The session can last a little longer: see ``hasPostponedWork``.
     private(set) var transport: Transport?
     private(set) var connection: ConnectionID?
     private(set) var isCongested = false
@@ -109,11 +109,15 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// Whether some of the client's requests wait until the loop has served its other clients.
-    var hasPostponedRequests: Bool { false }
+    /// Whether some of the client's input or requests wait until the loop has served its other clients. If the socket
+    /// closes meanwhile, the session stays open and keeps its permit until this work is done.
+    var hasPostponedWork: Bool { false }
 
-    /// Submits all postponed requests at once.
-    func submitPostponedRequests() {}
+    /// Drops the postponed input and requests. Ends the session if only they kept it open.
+    func discardPostponedWork() {}
+
+    /// Called when the socket has closed while work is postponed. Call ``disconnected()`` when that work is done.
+    func finishPostponedWork() {}
 
     /// Records why the connection ends, for operators.
     func recordEnd(because reason: String) { if endReason == nil { endReason = reason } }
@@ -122,31 +126,36 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         recordEnd(because: "this node closed it with \(code)\(reason.isEmpty ? "" : ": \(reason)")")
     }
 
-    func handlerRemoved(context: ChannelHandlerContext) { endPermit() }
+    func handlerRemoved(context: ChannelHandlerContext) { if transport != nil || stage == .closed { endPermit() } }
 
     private func endPermit() {
         permit?.end()
         permit = nil
     }
 
-    func channelInactive(context: ChannelHandlerContext) { disconnected() }
+    func channelInactive(context: ChannelHandlerContext) { transportClosed() }
 
-    func socketClosed(wasReset: Bool) {
+    func socketClosed(wasReset: Bool, permit: ConnectionPermit) {
+        self.permit = permit
         if wasReset { recordEnd(because: "the connection was reset") }
-        disconnected()
+        transportClosed()
+    }
+
+    private func transportClosed() {
+        transport = nil
+        closeTimer.take()?.cancel()
+        // The last requests can cause a delivery, and the descriptor may already belong to another connection.
+        if let connection { loop.stopDirectSend(connection) }
+        _ = outbound.takeAll()
+        backlog = nil
+        if hasPostponedWork { finishPostponedWork() } else { disconnected() }
     }
 
     /// Ends the session after the socket has closed.
     func disconnected() {
         endPermit()
         stage = .closed
-        transport = nil
-        closeTimer.take()?.cancel()
-        // The final requests can cause a delivery, and the descriptor may already belong to another connection.
-        if let connection { loop.stopDirectSend(connection) }
-        _ = outbound.takeAll()
         backlog = nil
-        submitPostponedRequests()
         for branch in branchConnections { loop.closed(branch) }
         if let connection {
             submitDialectRequests(dialect.finalRequests().map { (connection, $0) })
@@ -234,7 +243,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
             isMoving = true
             stopReading()
             let deadline = loop.settings.clock().monotonic + Self.moveLimit
-            let isIdle = { [self] in !hasPostponedRequests && loop.pendingCount(of: $0) == 0 }
+            let isIdle = { [self] in !hasPostponedWork && loop.pendingCount(of: $0) == 0 }
             wait(until: isIdle, deadline: deadline) { [self] in
                 discardBacklog()
                 notify(.draining(retryAfter: delay, nodes: nodes))

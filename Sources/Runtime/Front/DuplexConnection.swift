@@ -10,6 +10,9 @@ import WebSocket
 ///
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
+///
+/// Input is decoded in short steps. If the loop has no time for the next step, the rest of the input is postponed, and
+/// the connection waits for its turn in the ``InputScheduler``.
 class DuplexConnection: ClientConnection {
     /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
     /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
@@ -33,10 +36,24 @@ class DuplexConnection: ClientConnection {
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
     /// Requests that wait until the loop has served its other clients, because earlier requests changed topics that
-    /// have many subscriptions. The node does not read from the client meanwhile, which bounds this queue.
+    /// have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
     private var postponedRequests = Deque<(connection: ConnectionID, request: Request)>()
     /// The maximum number of postponed requests that are submitted together.
     private static let resumedAtOnce = 256
+    /// The approximate memory of a postponed request without its content, in bytes.
+    private static let requestBytes = MemoryLayout<Request>.stride + 128
+    /// The size of the messages that the postponed requests came from, in bytes.
+    private var postponedContentBytes = 0
+    /// Received bytes that are not decoded yet; never empty. These are at most two reads, or what the kernel had
+    /// buffered when the client closed the socket.
+    private var postponedInput: ByteBuffer?
+    /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
+    private var isScheduled = false
+    /// Whether the connection pauses because the client has sent many ``NoOpMessages``.
+    private var isResting = false
+    private static let restTime = TimeAmount.milliseconds(2)
+    /// The time that the connection's turns in the ``InputScheduler`` have taken.
+    var usage = RecentUsage()
 
     override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
         translator = dialect as? any TranslatingDialect
@@ -50,6 +67,85 @@ class DuplexConnection: ClientConnection {
         branches = nil
     }
 
+    override var heldBytes: Int {
+        super.heldBytes + (postponedInput?.capacity ?? 0) + postponedRequests.count * Self.requestBytes
+            + postponedContentBytes
+    }
+
+    // MARK: Input
+
+    /// Decodes and processes the start of `bytes`, in one short step. Returns the number of processed bytes.
+    func decode(_ bytes: UnsafeRawBufferPointer) -> Int { preconditionFailure("subclasses must override this") }
+
+    override func receive(_ bytes: UnsafeRawBufferPointer) {
+        guard stage != .closed else { return }
+        loop.counters[.bytesReceived] += UInt64(bytes.count)
+        guard postponedInput == nil else {
+            postponedInput?.writeBytes(bytes)
+            // Pausing costs system calls, so it starts only with the second read.
+            return setReading(false)
+        }
+        var rest = bytes
+        while !rest.isEmpty, mayDecode, let count = loop.input.runImmediately({ decode(rest) }) {
+            rest = UnsafeRawBufferPointer(rebasing: rest[count...])
+        }
+        guard !rest.isEmpty, stage != .closed else { return }
+        postponedInput = ByteBuffer(bytes: rest)
+        scheduleTurn()
+    }
+
+    private var mayDecode: Bool {
+        guard stage != .closed, !hasPostponedRequests, !isResting else { return false }
+        guard stage == .open else { return true }
+        return !awaitsControlPlane && (transport == nil || !(hasTooManyUnreadReplies || isPausedByDialect))
+    }
+
+    override var hasPostponedWork: Bool { postponedInput != nil || hasPostponedRequests }
+
+    /// Asks for a turn if postponed work can continue, or if the session must end.
+    private func scheduleTurn() {
+        guard !isScheduled, stage != .closed else { return }
+        guard hasPostponedRequests || (postponedInput == nil ? transport == nil : mayDecode) else { return }
+        isScheduled = true
+        loop.input.enqueue(self, waitingBytes: (postponedInput?.readableBytes ?? 0) + postponedContentBytes)
+    }
+
+    /// Does one step of the postponed work. Call ``endTurn()`` next.
+    func takeTurn() {
+        if transport == nil, stage != .open { postponedInput = nil }
+        if hasPostponedRequests {
+            resumeRequests()
+        } else if mayDecode, let input = postponedInput {
+            let count = input.withUnsafeReadableBytes { decode($0) }
+            postponedInput?.moveReaderIndex(forwardBy: count)
+            if postponedInput?.readableBytes == 0 { postponedInput = nil }
+        }
+        if transport == nil, stage != .closed, !hasPostponedWork { disconnected() }
+    }
+
+    /// Asks for another turn, or resumes reading.
+    func endTurn() {
+        isScheduled = false
+        if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
+    }
+
+    override func finishPostponedWork() { scheduleTurn() }
+
+    override func discardPostponedWork() {
+        (postponedInput, postponedRequests, postponedContentBytes) = (nil, [], 0)
+        if transport == nil, stage != .closed { disconnected() }
+    }
+
+    private func rest() {
+        isResting = true
+        loop.eventLoop.assumeIsolated().scheduleTask(in: Self.restTime) {
+            self.isResting = false
+            self.scheduleTurn()
+        }
+    }
+
+    // MARK: Requests
+
     /// Submits the requests, or queues them behind the postponed ones.
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
@@ -57,21 +153,24 @@ class DuplexConnection: ClientConnection {
             postponedRequests += requests
         } else {
             execute(requests, mayPostpone: mayPostpone)
-            if hasPostponedRequests {
-                setReading(false)
-                loop.pause.then { self.resumeRequests() }
-            }
+            if hasPostponedRequests { scheduleTurn() }
         }
         requests = []
     }
 
-    /// Submits the last requests of a socket read. Also charges the rate limit for client messages that gave the broker
-    /// no work (`noOps`).
-    func submit(_ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages) {
+    /// Submits the last requests of a step. Also charges the rate limit for client messages that gave the broker no
+    /// work (`noOps`).
+    ///
+    /// - Parameter size: the bytes of the messages in this step.
+    func submit(
+        _ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages, size: Int
+    ) {
         if let connection {
             for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
         }
         submit(&requests, mayPostpone: true)
+        if hasPostponedRequests { postponedContentBytes = size }
+        if noOps.isTurnOver { rest() }
     }
 
     /// Submits the postponed requests and then `requests`. Call it before a step that must not overtake them.
@@ -84,20 +183,20 @@ class DuplexConnection: ClientConnection {
         if hasPostponedRequests { postponedRequests += requests } else { super.submitDialectRequests(requests) }
     }
 
-    override var hasPostponedRequests: Bool { !postponedRequests.isEmpty }
+    private var hasPostponedRequests: Bool { !postponedRequests.isEmpty }
 
-    override func submitPostponedRequests() {
+    private func submitPostponedRequests() {
         guard hasPostponedRequests else { return }
+        postponedContentBytes = 0
         execute(Array(exchange(&postponedRequests, with: [])), mayPostpone: false)
     }
 
     private func resumeRequests() {
         let next = Array(postponedRequests.prefix(Self.resumedAtOnce))
         postponedRequests.removeFirst(next.count)
-        if !next.isEmpty { execute(next, mayPostpone: true) }
-        guard !hasPostponedRequests else { return loop.pause.then { self.resumeRequests() } }
-        postponedRequests = []  // Releases the memory.
-        if stage == .open, mayRead { setReading(true) }
+        execute(next, mayPostpone: true)
+        // A new queue releases the memory.
+        if !hasPostponedRequests { (postponedRequests, postponedContentBytes) = ([], 0) }
     }
 
     private func execute(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
@@ -119,7 +218,7 @@ class DuplexConnection: ClientConnection {
                 loop.queuedReplies = QueuedReplies()
                 guard let client = loop.client(connection) as? DuplexConnection else { return }
                 client.awaitsControlPlane = false
-                if client.stage == .open, client.mayRead { client.setReading(true) }
+                if client.stage == .open { client.setReading(client.mayRead) }
             }
         }
     }
@@ -279,15 +378,12 @@ class DuplexConnection: ClientConnection {
     var hasTooManyUnreadReplies: Bool { unreadReplies > loop.settings.unreadReplyLimit }
 
     /// Whether the node may read from the client's socket.
-    var mayRead: Bool {
-        !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving && !hasTooManyUnreadReplies
-            && !hasPostponedRequests
-    }
+    var mayRead: Bool { !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving && !hasTooManyUnreadReplies }
 
     override func hasRoom() {
         let wasReading = mayRead
         unreadReplies = 0
-        if !wasReading, mayRead { setReading(true) }
+        if !wasReading { setReading(mayRead) }
     }
 
     override func pauseReading() {
@@ -300,7 +396,11 @@ class DuplexConnection: ClientConnection {
         if stage == .open, mayRead { setReading(true) }
     }
 
-    func setReading(_ isReading: Bool) { transport?.setReading(isReading) }
+    /// Pauses or resumes reading. Postponed input goes first: ``endTurn()`` resumes reading when none is left.
+    func setReading(_ isReading: Bool) {
+        if !isReading || postponedInput == nil { transport?.setReading(isReading) }
+        scheduleTurn()
+    }
 
     override func stopReading() { setReading(false) }
 

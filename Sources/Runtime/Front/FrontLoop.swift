@@ -46,6 +46,7 @@ package final class FrontLoop {
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
+    let input: InputScheduler
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
@@ -76,10 +77,6 @@ package final class FrontLoop {
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
-    /// The earliest time at which connections may resume processing their postponed input. All connections share this
-    /// time, so that their pauses coincide. Otherwise some task could always be due, and NIO reads the sockets only
-    /// when none is.
-    var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
@@ -122,6 +119,7 @@ package final class FrontLoop {
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
         handshakes = HandshakeScheduler(pause: pause)
+        input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
@@ -722,6 +720,7 @@ package final class FrontLoop {
         wakeUp = nil
         let now = settings.clock().wall
         for case .httpCall(let call)? in owners { call.end(because: "the node is stopping", at: now) }
+        for case .client(let client)? in owners { client.discardPostponedWork() }
         for socket in poller.clientSockets { socket.close() }
         var clients: [any Channel] = []
         for case .client(let client)? in owners {

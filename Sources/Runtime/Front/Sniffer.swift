@@ -59,7 +59,10 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
 
     func close() { transport?.close() }
 
-    func socketClosed(wasReset: Bool) { end() }
+    func socketClosed(wasReset: Bool, permit: ConnectionPermit) {
+        permit.end()
+        end()
+    }
 
     func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
 

@@ -13,9 +13,12 @@ final class SocketConnection: DuplexConnection {
         super.open(on: transport)
     }
 
-    override func receive(_ bytes: UnsafeRawBufferPointer) {
-        loop.counters[.bytesReceived] += UInt64(bytes.count)
-        guard stage == .open, let steps = dialect.steps(forBinary: Array(bytes)) else { return }
+    /// The maximum input of one step, in bytes.
+    private static let bytesAtOnce = TransientReceiveAllocator.most
+
+    override func decode(_ input: UnsafeRawBufferPointer) -> Int {
+        let bytes = input.prefix(Self.bytesAtOnce)
+        guard stage == .open, let steps = dialect.steps(forBinary: Array(bytes)) else { return input.count }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
         // Use the number of requests as an estimate of the number of received messages. Only the protocol adapter knows
@@ -24,7 +27,8 @@ final class SocketConnection: DuplexConnection {
         messageRate.count += UInt64(requests.count)
         var noOps = NoOpMessages()
         noOps.note(steps, forBinaryOf: bytes.count)
-        submit(&requests, charging: &noOps)
+        submit(&requests, charging: &noOps, size: bytes.count)
+        return bytes.count
     }
 
     /// Closes only the sending side of the socket, and then discards input for up to `closeTimeout`. Closing both sides

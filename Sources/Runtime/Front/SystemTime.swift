@@ -8,6 +8,8 @@ enum SystemTime {
     case realtime
     /// Like `monotonic`, but includes the time during which the machine is suspended.
     case sinceBoot
+    /// Like `monotonic`, but advances only with the kernel's tick, every 1 to 10 ms. Reading it costs almost nothing.
+    case coarse
 }
 
 /// Reads a clock, in nanoseconds.
@@ -18,6 +20,7 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
         case .monotonic: CLOCK_MONOTONIC
         case .realtime: CLOCK_REALTIME
         case .sinceBoot: CLOCK_BOOTTIME
+        case .coarse: CLOCK_MONOTONIC_COARSE
         }
     let result = clock_gettime(number, &reading)
     precondition(result == 0, "the clock is unavailable")

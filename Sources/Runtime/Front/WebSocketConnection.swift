@@ -12,14 +12,6 @@ final class WebSocketConnection: DuplexConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Received bytes that will be decoded later. Input is postponed in these cases:
-    ///
-    /// - The connection has used up its time (``timePerTurn``) or its decompression limit (``inflatedPerTurn``).
-    /// - The client has sent many no-op messages, such as empty or invalid ones (``NoOpMessages``).
-    /// - The client has not read the replies to its earlier messages.
-    private var postponed: [UInt8] = []
-    /// Whether the postponed input waits until the client has read its replies.
-    private var awaitsReader = false
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?
     /// Number of pings since the client last sent anything.
@@ -42,82 +34,28 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     override var heldBytes: Int {
-        super.heldBytes + assembler.bufferedByteCount + postponed.count + (assembler.isInflating ? 48 << 10 : 0)
+        super.heldBytes + assembler.bufferedByteCount + (assembler.isInflating ? 48 << 10 : 0)
     }
 
     // MARK: From the client
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
-        guard stage != .closed else { return }
-        loop.counters[.bytesReceived] += UInt64(bytes.count)
         unansweredPings = 0
-        guard postponed.isEmpty else {
-            postponed.append(contentsOf: bytes)
-            return setReading(false)
-        }
-        decodeOneTurn(bytes)
+        super.receive(bytes)
     }
 
-    /// How many decompressed bytes a connection may process before it yields to other connections: 512 KiB.
-    private static let inflatedPerTurn = 524_288
-    /// How long a connection with costly messages may process them before it yields to other connections.
-    ///
-    /// Other protocols have no time limit. Their clients may publish and then close the socket without waiting, and
-    /// input that is still postponed at that point is lost.
-    private static let timePerTurn = TimeAmount.milliseconds(20)
-    private static let turnPause = TimeAmount.milliseconds(1)
-
-    private var mustAwaitReader: Bool { stage == .open && hasTooManyUnreadReplies }
-
-    private func decodeOneTurn(_ bytes: UnsafeRawBufferPointer) {
-        var (taken, inflated, noOps) = (0, 0, NoOpMessages())
-        let end: NIODeadline? = dialect.hasCostlyMessages ? .now() + Self.timePerTurn : nil
-        while taken < bytes.count {
-            let isOverdue = taken > 0 && end.map { $0 <= NIODeadline.now() } == true
-            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver, !mustAwaitReader, !isOverdue else {
-                postponed = Array(bytes[taken...])
-                setReading(false)
-                // Connections that are already waiting resume after one `turnPause`. Wait for two, so that they go
-                // first.
-                return decodePostponed(at: .now() + Self.turnPause * 2)
-            }
-            guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...]), &noOps) else { return }
-            taken += count
-            inflated += assembler.inflatedCount
-        }
-    }
-
-    private func decodePostponed(at deadline: NIODeadline) {
-        loop.eventLoop.assumeIsolated().scheduleTask(deadline: deadline) { self.decodePostponed() }
-    }
-
-    private func decodePostponed() {
-        guard stage != .closed else { return }
-        awaitsReader = mustAwaitReader
-        guard !awaitsReader else { return }
-        guard !awaitsControlPlane, !hasPostponedRequests else { return decodePostponed(at: .now() + Self.turnPause) }
-        guard loop.postponedInputResumes <= .now() else { return decodePostponed(at: loop.postponedInputResumes) }
-        let bytes = postponed
-        postponed = []
-        bytes.withUnsafeBytes { decodeOneTurn($0) }
-        loop.postponedInputResumes = .now() + Self.turnPause
-        if mayRead || stage == .closing { setReading(true) }
-    }
-
-    /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes, or
-    /// has decoded `eventsAtOnce` messages.
-    ///
-    /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
-    private func decodeFrames(_ bytes: UnsafeRawBufferPointer, _ noOps: inout NoOpMessages) -> Int? {
+    /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
+    override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
-                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: eventsAtOnce, into: &events)
-            dispatch(events, &noOps)
+                bytes, pausingAfter: Self.bytesAtOnce, inputLimit: Self.bytesAtOnce, eventLimit: eventsAtOnce,
+                into: &events)
+            dispatch(events)
             return count
         } catch {
-            dispatch(events, &noOps)
-            guard stage == .open else { return nil }
+            dispatch(events)
+            guard stage == .open else { return bytes.count }
             loop.counters[.violations] += 1
             switch error {
             case .messageTooLarge, .inflatedTooLarge: loop.counters[.largeMessages] += 1
@@ -128,7 +66,7 @@ final class WebSocketConnection: DuplexConnection {
             // After a violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close only the
             // sending side: a full close could cause a TCP reset, and the client could lose our close frame.
             transport?.closeOutput()
-            return nil
+            return bytes.count
         }
     }
 
@@ -140,15 +78,15 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// After this many decompressed bytes, decoding pauses until the decoded messages are processed. 64 KiB is the size
-    /// of the largest socket read. The pause bounds the memory that one read can use.
-    private static let inflatedAtOnce = 65_536
+    /// A step ends after this many received or decompressed bytes. This bounds its time, and the memory of its requests.
+    private static let bytesAtOnce = 16_384
     /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
     /// contain more than 10,000 of them.
     private var eventsAtOnce: Int { dialect.hasCostlyMessages ? 1 : 512 }
 
-    private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {
+    private func dispatch(_ events: [MessageEvent]) {
         guard connection != nil else { return }
+        var (noOps, size) = (NoOpMessages(), 0)
         var requests: [(connection: ConnectionID, request: Request)] = []
         requests.reserveCapacity(min(events.count, 32))
         // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need a lot of memory.
@@ -160,6 +98,7 @@ final class WebSocketConnection: DuplexConnection {
                 guard stage == .open else { continue }
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
+                size += text.count
                 guard !isUnauthenticated || countBeforeAuthentication(text) else { continue }
                 if !isUnauthenticated, let translator, let connection {
                     let translated = translator.requests(for: text)
@@ -183,6 +122,7 @@ final class WebSocketConnection: DuplexConnection {
                 }
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
+                size += bytes.count
                 noOps.note(steps, forBinaryOf: bytes.count)
                 perform(steps, &requests)
             case .ping(let payload):
@@ -205,7 +145,7 @@ final class WebSocketConnection: DuplexConnection {
             }
         }
         writePongs(&pongs, &pongCount)
-        submit(&requests, charging: &noOps)
+        submit(&requests, charging: &noOps, size: size)
     }
 
     /// Counts the bytes of a message from an unauthenticated client. If the total exceeds the limit, closes the
@@ -222,15 +162,6 @@ final class WebSocketConnection: DuplexConnection {
         guard count > 0 else { return }
         writeReply(ByteBuffer(bytes: pongs), frames: count)
         (pongs, count) = ([], 0)
-    }
-
-    override func setReading(_ isReading: Bool) {
-        if isReading, awaitsReader {
-            awaitsReader = false
-            decodePostponed(at: .now())
-        }
-        // Do not resume reading while input is postponed. `decodePostponed` resumes it later.
-        if !isReading || postponed.isEmpty { super.setReading(isReading) }
     }
 
     // MARK: To the client
@@ -297,7 +228,7 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Sends a close frame, and waits for the peer's answer for up to `closeTimeout`.
     private func close(_ code: CloseCode, _ reason: String) {
-        guard stage == .open, transport != nil else { return }
+        guard stage == .open else { return }
         let code = CloseCode(rawValue: dialect.closeCode(for: code.rawValue, reason: reason))
         recordEnd(withCode: code.rawValue, reason)
         releaseOutput()
@@ -314,7 +245,7 @@ final class WebSocketConnection: DuplexConnection {
     /// Handles the client's close frame and ends the connection. The frame may be the answer to the node's own close
     /// frame (RFC 6455 §5.5.1).
     private func peerClosed(_ code: CloseCode?) {
-        guard transport != nil else { return }
+        guard stage != .closed else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
         discardBacklog()
         if stage == .open { writeClose(code, "") }

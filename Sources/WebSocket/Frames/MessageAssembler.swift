@@ -59,17 +59,18 @@ package struct MessageAssembler: ~Copyable {
 
     /// The same as ``receive(_:into:)``, but stops when compressed messages have produced more than `inflatedLimit`
     /// bytes. This bounds memory when one read contains many small frames that decompress to large messages.
-    /// It also stops when `events` has `eventLimit` elements.
+    /// It also stops when `events` has `eventLimit` elements, and starts no frame after `inputLimit` bytes.
     ///
     /// - Returns: the number of processed bytes. Handle the events, and call again with the rest.
     package mutating func receive(
-        _ bytes: UnsafeRawBufferPointer, pausingAfter inflatedLimit: Int, eventLimit: Int = .max,
-        into events: inout [MessageEvent]
+        _ bytes: UnsafeRawBufferPointer, pausingAfter inflatedLimit: Int, inputLimit: Int = .max,
+        eventLimit: Int = .max, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) -> Int {
         inflatedCount = 0
         do throws(ProtocolViolation) {
             var position = 0
-            while position < bytes.count, !isFinished, inflatedCount <= inflatedLimit, events.count < eventLimit {
+            let end = min(bytes.count, inputLimit)
+            while position < end, !isFinished, inflatedCount <= inflatedLimit, events.count < eventLimit {
                 let rest = UnsafeRawBufferPointer(rebasing: bytes[position...])
                 position &+= try processNext(rest, into: &events)
             }

@@ -33,7 +33,7 @@ extension FrontLoop {
     func evictionCandidates() -> [EvictionCandidate] {
         var candidates: [EvictionCandidate] = []
         for case .client(let client)? in owners {
-            guard client.transport != nil, let connection = client.connection,
+            guard client.stage != .closed, let connection = client.connection,
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
             let bytes = Self.idleBytes + session.bytes + client.heldBytes
@@ -90,6 +90,7 @@ extension FrontLoop {
     /// unsent output in memory for seconds.
     private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
+        client.discardPostponedWork()
         client.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         if case .channel(let context) = client.transport { closeAtOnce(context.channel) } else { client.closeNow() }
     }

@@ -54,7 +54,7 @@ extension ClientConnection {
 
     /// Queues the rest of a shared buffer after a direct `send` accepted only `count` bytes.
     func queueRest(of bytes: ByteBuffer, after count: Int, frames: Int) {
-        guard stage == .open, let connection else { return }
+        guard stage == .open, let connection, transport != nil else { return }
         self.count(bytes.readableBytes, frames)
         loop.stopDirectSend(connection)
         var rest = bytes
@@ -70,7 +70,8 @@ extension ClientConnection {
         loop.stopDirectSend(connection)
         _ = outbound.takeAll()
         guard stage != .closed else { return }
-        stage = .closing
+        // A client may send requests and close its socket without waiting. Those requests must still run.
+        if !hasPostponedWork { stage = .closing }
         loop.eventLoop.assumeIsolated().execute { self.closeNow() }
     }
 
@@ -138,7 +139,7 @@ extension ClientConnection {
     /// Allows direct sends to the socket again, if no other output is pending.
     private func allowDirectSend() {
         guard let connection, let descriptor = outbound.descriptor, stage == .open, outbound.isDirect,
-            outbound.queue.isEmpty, backlog == nil
+            outbound.queue.isEmpty, backlog == nil, transport != nil
         else { return }
         loop.allowDirectSend(connection, descriptor)
     }

@@ -8,7 +8,9 @@ protocol SocketReader: AnyObject {
     func receive(_ bytes: UnsafeRawBufferPointer)
 
     /// Called when the socket has closed. It is not called after the socket has moved to a channel.
-    func socketClosed(wasReset: Bool)
+    ///
+    /// - Parameter permit: the connection's permit. The reader must end it.
+    func socketClosed(wasReset: Bool, permit: ConnectionPermit)
 }
 
 /// A client's socket without a NIO channel. Confined to its loop.
@@ -117,8 +119,7 @@ final class BareSocket: PolledSocket {
     }
 
     private func reportEnd(to reader: any SocketReader, wasReset: Bool) {
-        permit.end()
         onClose.take()?()
-        reader.socketClosed(wasReset: wasReset)
+        reader.socketClosed(wasReset: wasReset, permit: permit)
     }
 }

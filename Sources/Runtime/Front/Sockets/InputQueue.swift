@@ -1,0 +1,65 @@
+import DequeModule
+import Model
+
+/// Decides which of the connections with waiting input goes next.
+///
+/// Connections of similar cost form a class, and take turns within it. All classes get the same share of the time. So a
+/// cheap request does not wait for thousands of costly ones, and costly ones still make progress.
+package struct InputQueue<Connection> {
+    /// The cost limit of the first class. Each further class has twice the limit, and the last one has none.
+    private static var lowestCost: Duration { .microseconds(64) }
+    private static var classCount: Int { 16 }
+
+    private struct CostClass {
+        var waiting = Deque<Connection>()
+        var timeUsed = Duration.zero
+    }
+
+    private var classes = Array(repeating: CostClass(), count: classCount)
+    /// The class of the connection that ``next()`` returned last.
+    private var current = 0
+    /// The time that the current class had used before its latest turn. No class with connections has used less.
+    private var baseline = Duration.zero
+
+    package init() {}
+
+    package var isEmpty: Bool { classes.allSatisfy(\.waiting.isEmpty) }
+
+    package mutating func append(_ connection: Connection, cost: Duration) {
+        let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
+        let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
+        // A class cannot save up time while it is empty.
+        if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
+        classes[index].waiting.append(connection)
+    }
+
+    /// Removes the connection whose turn it is. Report the length of the turn with ``count(_:)``.
+    package mutating func next() -> Connection? {
+        var best: Int?
+        for index in classes.indices where !classes[index].waiting.isEmpty {
+            if best.map({ classes[index].timeUsed < classes[$0].timeUsed }) ?? true { best = index }
+        }
+        guard let index = best else { return nil }
+        (current, baseline) = (index, classes[index].timeUsed)
+        return classes[index].waiting.popFirst()
+    }
+
+    package mutating func count(_ time: Duration) { classes[current].timeUsed += time }
+}
+
+/// The time that a connection has recently used for its input. The value halves every second.
+struct RecentUsage {
+    private var microseconds: UInt32 = 0
+    private var second: UInt32 = 0
+
+    func time(at now: MonotonicTime) -> Duration { .microseconds(microseconds >> (Self.second(of: now) &- second)) }
+
+    mutating func add(_ time: Duration, at now: MonotonicTime) {
+        microseconds = UInt32(clamping: (self.time(at: now) + time).nanoseconds / 1_000)
+        second = Self.second(of: now)
+    }
+
+    private static func second(of time: MonotonicTime) -> UInt32 {
+        UInt32(truncatingIfNeeded: time.nanoseconds / 1_000_000_000)
+    }
+}

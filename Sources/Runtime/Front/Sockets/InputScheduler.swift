@@ -1,0 +1,78 @@
+import Model
+import NIOCore
+
+/// Limits how long an event loop processes its clients' input before it does its other work. Confined to its loop.
+///
+/// A connection normally processes its input at once. When the loop has spent ``immediateLimit`` on that in one
+/// iteration, the remaining connections keep their input and wait here. They then take turns in the order of an
+/// ``InputQueue``, and the loop pauses regularly for its sockets, timers and output.
+final class InputScheduler {
+    /// How long one iteration of the loop may process input as it arrives.
+    private static let immediateLimit = TimeAmount.milliseconds(20)
+    /// How long the waiting connections may run between two pauses.
+    private static let roundLimit = Duration.milliseconds(10)
+    /// The assumed cost of a waiting byte. It ranks connections that have not used any time yet.
+    private static let costPerByte = Duration.microseconds(1)
+
+    private let eventLoop: any EventLoop
+    private let pause: LoopPause
+    /// Has at most one entry per connection.
+    private var queue = InputQueue<DuplexConnection>()
+    private var isRoundDue = false
+    /// The nanoseconds spent in ``runImmediately(_:)`` during this iteration of the loop.
+    private var immediateTime: Int64 = 0
+
+    init(on eventLoop: any EventLoop, pause: LoopPause) {
+        self.eventLoop = eventLoop
+        self.pause = pause
+    }
+
+    /// Runs `work` and returns its result, or returns nil if this iteration of the loop has no time left.
+    ///
+    /// Every read from a socket comes here, so this method uses the coarse clock. Most calls measure no time, and a few
+    /// measure a whole tick. The sum is accurate enough.
+    @inline(__always)
+    func runImmediately(_ work: () -> Int) -> Int? {
+        guard immediateTime < Self.immediateLimit.nanoseconds else { return nil }
+        let start = nanoseconds(of: .coarse)
+        let result = work()
+        let time = nanoseconds(of: .coarse) - start
+        if time > 0 { countImmediate(time) }
+        return result
+    }
+
+    private func countImmediate(_ time: Int64) {
+        // NIO runs its tasks when it has served all ready sockets.
+        if immediateTime == 0 { eventLoop.assumeIsolated().execute { self.immediateTime = 0 } }
+        immediateTime += time
+    }
+
+    /// Calls ``DuplexConnection/takeTurn()`` once, when it is the connection's turn.
+    func enqueue(_ connection: DuplexConnection, waitingBytes: Int) {
+        queue.append(connection, cost: connection.usage.time(at: now) + Self.costPerByte * waitingBytes)
+        scheduleRound()
+    }
+
+    private func scheduleRound() {
+        guard !isRoundDue else { return }
+        isRoundDue = true
+        pause.then { self.runRound() }
+    }
+
+    private func runRound() {
+        var start = now
+        let end = start + Self.roundLimit
+        while start < end, let connection = queue.next() {
+            connection.takeTurn()
+            let finish = now
+            queue.count(finish - start)
+            connection.usage.add(finish - start, at: finish)
+            connection.endTurn()
+            start = finish
+        }
+        isRoundDue = false
+        if !queue.isEmpty { scheduleRound() }
+    }
+
+    private var now: MonotonicTime { MonotonicTime(nanoseconds: nanoseconds(of: .monotonic)) }
+}

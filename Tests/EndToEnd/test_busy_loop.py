@@ -1,0 +1,69 @@
+"""Many connections send costly input at once, so the node must postpone most of it."""
+
+import json
+import signal
+import socket
+from contextlib import ExitStack, closing, contextmanager
+
+import pytest
+
+from cluster import Cluster
+from live import live
+from wire import Wire, masked
+
+SENDERS = 100
+
+
+def request(method, **attributes):
+    return masked(0x81, json.dumps({"method": method, "attributes": attributes}, separators=(",", ":")).encode())
+
+
+# Each of these 50 small requests is refused for 100 topics.
+COSTLY = request("publish", topicName=",".join("x" * 100), message=0) * 50
+
+
+@pytest.fixture
+def node(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as cluster:
+        yield cluster[0]
+
+
+@contextmanager
+def stopped(node):
+    """The node finds everything that is sent meanwhile in one iteration of its loop."""
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+
+
+def test_a_cheap_request_overtakes_costly_input(node):
+    with ExitStack() as stack:
+        *senders, bystander = (stack.enter_context(closing(Wire(node))) for _ in range(SENDERS + 1))
+        subscriber = stack.enter_context(live(node))
+        subscriber.ask("create-topic", topicName="order")
+        subscriber.ask("subscribe", topicName="order")
+        with stopped(node):
+            for wire in senders:
+                wire.socket.sendall(request("publish", topicName="order", message="costly") + COSTLY)
+            bystander.say("publish", topicName="order", message="cheap")
+        assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+
+
+@pytest.mark.parametrize("ending", [b"", masked(0x88, b"")], ids=["without a close frame", "with a close frame"])
+def test_postponed_input_is_processed_after_the_client_has_left(node, ending):
+    with ExitStack() as stack:
+        senders = [stack.enter_context(closing(Wire(node))) for _ in range(SENDERS // 4)]
+        subscriber = stack.enter_context(live(node))
+        subscriber.ask("create-topic", topicName="order")
+        subscriber.ask("subscribe", topicName="order")
+        with stopped(node):
+            for number, wire in enumerate(senders):
+                first, last = (request("publish", topicName="order", message=[number, step]) for step in range(2))
+                wire.socket.sendall(first + COSTLY * 2 + last + ending)
+                wire.socket.shutdown(socket.SHUT_WR)
+        received = [event["data"] for event in subscriber.take(2 * len(senders))]
+        for number in range(len(senders)):
+            assert [step for sender, step in received if sender == number] == [0, 1]
