@@ -6,6 +6,8 @@ import Model
 struct LiveBatches {
     /// The maximum number of requests in a batch.
     static let limit = 1_000
+    /// The maximum number of responses to a batch. A request gets one for each of its topics.
+    static let responseLimit = 10_000
     /// The maximum number of incomplete batches per connection.
     static let openLimit = 64
     /// The maximum total size of a connection's buffered responses, in bytes. Responses are buffered until every
@@ -47,11 +49,8 @@ struct LiveBatches {
     /// ``addResponse(_:to:)``.
     ///
     /// - Parameter replies: how many replies each request gets.
-    mutating func register(_ reference: RequestReference, replies: [Int]) throws(Refusal) -> [UInt32] {
+    mutating func register(_ reference: RequestReference, replies: [Int]) -> [UInt32] {
         let total = replies.reduce(0, +)
-        guard total <= Self.limit * 10 else {
-            throw .invalidMessage("the batch asks for \(total) responses; it may ask for at most \(Self.limit * 10)")
-        }
         lastNumber &+= 1
         let batch = lastNumber
         batches[batch] = Batch(

@@ -106,19 +106,27 @@ package final class LiveConversation: TranslatingDialect {
             throw .invalidMessage("\"messages\" is empty; it must hold 1 to \(LiveBatches.limit) requests")
         }
         var parsed: [(method: String, id: [UInt8]?, commands: [Command])] = []
+        var responses = 0
         for item in items {
+            let commands: [Command]
             var (method, id): (String, [UInt8]?) = ("", nil)
             do throws(Refusal) {
                 let request = try LiveMessage(item, method: &method, id: &id)
                 if request.method == "batch" { throw .invalidMessage("a batch cannot contain another batch") }
-                parsed.append((method, id, try LiveCommands.commands(in: request)))
+                commands = try LiveCommands.commands(in: request)
             } catch {
-                parsed.append((method, id, [.refuse(error)]))
+                commands = [.refuse(error)]
             }
+            // Check after each request, because the rest of the batch could take ten times as long to parse.
+            responses += commands.reduce(0) { $0 + $1.replyCount }
+            guard responses <= LiveBatches.responseLimit else {
+                throw .invalidMessage("the batch asks for more than \(LiveBatches.responseLimit) responses")
+            }
+            parsed.append((method, id, commands))
         }
         try Self.checkCopies(parsed.reduce(0) { $0 + Self.copiedBytes(in: $1.commands) })
         let flat = parsed.flatMap { each in each.commands.map { (each.method, each.id, $0.acknowledged) } }
-        let numbers = try batches.register(
+        let numbers = batches.register(
             RequestReference(id: message.id, method: "batch"), replies: flat.map { $0.2.replyCount })
         return zip(flat, numbers).map { each, number in
             Request(reference: RequestReference(id: each.1, method: each.0, batch: number), command: each.2)
