@@ -41,12 +41,19 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
         for _ in 0..<Self.acceptsPerTick {
             let socket = roost_accept(descriptor, &address)
             guard socket >= 0 else { return acceptFailed(with: errno) }
-            let (front, peer) = (fronts[nextFront], NetworkAddress(address))
+            let peer = NetworkAddress(address)
+            // Count the connection here. Otherwise, sockets could pile up for a busy loop and use up all descriptors.
+            guard let permit = service.admission.accept(peer) else {
+                fronts.first { $0.eventLoop.inEventLoop }?.confined?.counters[.turnedAway] += 1
+                Glibc.close(socket)
+                continue
+            }
+            let front = fronts[nextFront]
             nextFront = (nextFront + 1) % fronts.count
             if front.eventLoop.inEventLoop {
-                service.admit(socket, from: peer, on: front)
+                service.serve(socket, from: peer, permit: permit, on: front)
             } else {
-                front.eventLoop.execute { [service] in service.admit(socket, from: peer, on: front) }
+                front.eventLoop.execute { [service] in service.serve(socket, from: peer, permit: permit, on: front) }
             }
         }
     }
@@ -84,16 +91,15 @@ final class ListenerService: Sendable {
         self.servesHTTP = servesHTTP
     }
 
-    /// Checks the connection limits, and starts to serve a new connection or closes it. Call it on the loop of `front`.
-    fileprivate func admit(_ descriptor: CInt, from peer: NetworkAddress?, on front: FrontPort) {
+    fileprivate var admission: AdmissionControl { shared.admission }
+
+    /// Starts to serve a new connection. Call it on the loop of `front`.
+    fileprivate func serve(
+        _ descriptor: CInt, from peer: NetworkAddress?, permit: ConnectionPermit, on front: FrontPort
+    ) {
         guard let loop = front.confined, !loop.isStopping else {
             close(descriptor)
-            return
-        }
-        guard let permit = shared.admission.accept(peer) else {
-            loop.counters[.turnedAway] += 1
-            close(descriptor)
-            return
+            return permit.end()
         }
         loop.counters[.accepted] += 1
         let socket = BareSocket(descriptor, from: peer, permit: permit, loop: loop)
