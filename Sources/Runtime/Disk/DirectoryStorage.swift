@@ -7,6 +7,8 @@ import Synchronization
 /// Files are kept open between calls. A sync does not hold the lock, so appends and reads can continue during a sync.
 package final class DirectoryStorage: Storage {
     private let path: String
+    /// Stays open, so that a shortage of descriptors cannot make a sync fail. A failed sync stops the log for good.
+    private let directory: OpenFile
     private let open = Mutex<[String: OpenFile]>([:])
 
     /// Opens a directory, and creates it if it does not exist. Its parent must exist.
@@ -14,6 +16,9 @@ package final class DirectoryStorage: Storage {
         self.path = path
         if mkdir(path, 0o700) != 0, errno != EEXIST { throw .system("cannot create \(path)") }
         guard access(path, R_OK | W_OK | X_OK) == 0 else { throw .system("cannot use \(path)") }
+        let descriptor = Glibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw .system("cannot open \(path)") }
+        directory = OpenFile(descriptor: descriptor)
     }
 
     package func list() throws(StorageError) -> [String] {
@@ -149,10 +154,7 @@ package final class DirectoryStorage: Storage {
     }
 
     package func syncDirectory() throws(StorageError) {
-        let descriptor = Glibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .system("cannot open \(path)") }
-        defer { close(descriptor) }
-        guard fsync(descriptor) == 0 else { throw .system("cannot sync \(path)") }
+        guard fsync(directory.descriptor) == 0 else { throw .system("cannot sync \(path)") }
     }
 
     private func full(_ name: String) -> String { "\(path)/\(name)" }
