@@ -2,8 +2,8 @@ import Model
 
 /// The subscriber counts that a node sends to its peers, and the time until it counts again.
 ///
-/// The control plane encodes a report for each peer, and decodes the report of each peer. It cannot answer gossip
-/// meanwhile. So a report has a limited size, and a node with many subscribed topics reports less often.
+/// The control plane encodes a report for each peer, and decodes the report of each peer. Replication waits meanwhile.
+/// So a report has a limited size, and a node with many subscribed topics reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.
     package static let maximumTopics = 30_000

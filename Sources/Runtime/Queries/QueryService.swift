@@ -4,7 +4,7 @@ import Model
 import NIOCore
 import Synchronization
 
-/// Runs a node's queries on dedicated threads, each with a worker process. Only a few queries run at a time.
+/// Runs a node's queries on dedicated threads. Each query has a worker process. Only a few queries run at a time.
 ///
 /// A query does not occupy a thread while it waits for its client or for messages.
 package final class QueryService: Sendable {

@@ -5,7 +5,8 @@ import Glibc
 
 /// The program of a worker: a child process of a node that runs one query in SQLite.
 ///
-/// A worker has one thread. It can reach nothing but the node, through the socket that is its standard input.
+/// A worker has one thread. It talks to the node through the socket that is its standard input. On a system with
+/// seccomp, it can reach nothing else.
 package enum QueryWorker {
     /// The command line argument that makes the `roost` program a worker.
     package static let argument = "query-worker"
