@@ -39,7 +39,7 @@ static inline int roost_worker_spawn(pid_t *pid, int socket, char *const *argume
 /// Has the system kill this process when the thread that started it ends.
 static inline void roost_worker_end_with_parent(void) { prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0); }
 
-/// Sets a resource limit, or its ceiling if that is lower.
+/// Sets the soft and the hard limit of a resource to `value`, but never raises the hard limit.
 static inline void roost_worker_limit(int resource, rlim_t value) {
     struct rlimit limit;
     if (getrlimit(resource, &limit) != 0) return;
@@ -87,7 +87,7 @@ static inline void roost_worker_filter_system_calls(void) {
     prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program, 0, 0);
 }
 
-/// Whether the system supports filters on system calls. If it does, it tries to read the filter and finds none.
+/// Whether the system supports filters on system calls. Such a system fails with EFAULT when it reads the null filter.
 static inline bool roost_worker_can_filter_system_calls(void) {
     return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, NULL, 0, 0) != 0 && errno == EFAULT;
 }

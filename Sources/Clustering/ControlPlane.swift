@@ -6,7 +6,7 @@ import Model
 /// ``Replication``. The control plane links the two. It opens connections to members that become alive, and tells
 /// replication which members are dead.
 package struct ControlPlane {
-    /// The copy from the latest ``Input/membership(_:_:)``.
+    /// A copy of the membership, as of the latest ``Input/membership(_:_:)``.
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.

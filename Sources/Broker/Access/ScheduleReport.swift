@@ -28,8 +28,8 @@ package enum ScheduleReport {
 
     /// Whether the current token of a schedule's creator has the rights that the schedule ran with.
     ///
-    /// A schedule keeps the roles and groups that its creator once had. Without this check, she could go on reading
-    /// through the results of a query, such as its number of rows, after she has lost them.
+    /// A schedule keeps the roles and groups that its creator once had. After she has lost them, a query's results,
+    /// such as its number of rows, could still reveal data to her. This check prevents that.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

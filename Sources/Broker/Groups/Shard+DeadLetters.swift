@@ -25,7 +25,7 @@ extension Shard {
                 messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= settings.textBytes
                     ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
                 payload: Self.letter(key, work, message), isAwaited: false)
-            // Another loop may be replacing both topics right now.
+            // Another loop may be deleting and recreating both topics. The letter must not reach the new one.
             draft.generation = letters.generation
             if case .failure? = ledger.publish([draft]).first {
                 groups.keepDeadLetter(work, of: key)

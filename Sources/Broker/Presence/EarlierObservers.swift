@@ -16,7 +16,7 @@ struct EarlierObservers {
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }
 
-    /// Whether a connection has observed a topic since this generation or an earlier one.
+    /// Whether a connection began to observe a topic in this generation or an earlier one.
     func contains(_ connection: ConnectionID, of name: TopicName, generation: UInt32) -> Bool {
         generations[name]?[connection].map { $0 <= generation } ?? false
     }

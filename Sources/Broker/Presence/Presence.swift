@@ -178,7 +178,7 @@ package struct Presence {
         }
     }
 
-    /// Called for a subscription that outlives the deletion of its topic, and now waits for the next topic.
+    /// Called when a topic is deleted, for each subscription that stays and waits for a new topic with the same name.
     mutating func outlived(_ topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         let (name, connection) = (topic.name, participant.connection)
         if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
@@ -198,7 +198,7 @@ package struct Presence {
         announce(name, entry, participant, &turn)
     }
 
-    /// Reports an event of a deleted topic, but only to the connections that have observed this topic.
+    /// Reports an event of a deleted topic, but only to the connections that observed the topic before its deletion.
     func formerMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let generation = event.entry.generation else { return }
         let name = event.key.scope.topic

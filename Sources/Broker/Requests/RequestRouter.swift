@@ -130,7 +130,7 @@ package struct RequestRouter {
         }
         responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
         requests[number]!.responder = address
-        // A node that announces the generations of its responders can also compare permissions.
+        // Only nodes with wire version 11 or later announce a generation, and only they can compare permissions.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
@@ -532,7 +532,7 @@ private struct PendingRequest {
     var tried: Set<String> = []
     /// Whether any responder declined because it was busy.
     var hasMetBusy = false
-    /// Whether any responder's loop declined because it knows other permissions.
+    /// Whether any responder's loop declined because its copy of the permissions differs.
     var hasMetOtherPermissions = false
     /// When the current pause ends; nil if the request is not pausing.
     var pauseEnd: MonotonicTime?

@@ -3,7 +3,7 @@ import Model
 /// Identifies the permissions of a topic. Two event loops with equal values give every user the same rights.
 package struct TopicPermissions: Equatable, Sendable {
     package let generation: UInt32
-    /// Stands for the owner and the groups, which the creation determines.
+    /// The stamp of the topic's creation. It identifies the owner and the groups, because the creation sets them.
     private let creation: Stamp
     private let mask: PermissionMask
 

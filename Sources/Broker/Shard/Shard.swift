@@ -25,7 +25,7 @@ package final class Shard {
     var subscriptions: Subscriptions
     /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
-    /// How many subscriptions were updated because topics changed, since the current batch of requests began.
+    /// The number of subscriptions that changes to topics have updated during the current batch of requests.
     var subscriptionUpdates = 0
     var rowDeletions: RowDeletions
     var queries: RunningQueries

@@ -36,8 +36,8 @@ extension Shard {
         let connection = sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&topics, &turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // Never inherit the grant of an earlier subscription, whose unsubscribe may still be queued. The protocol would
-        // not know that the new subscription must end when the grant expires.
+        // Never inherit the grant of an earlier subscription, whose unsubscribe may still be queued. The client's
+        // dialect does not know about that grant, so it would not end the new subscription when the grant expires.
         if let name = filter.exact, !channel.grant.isEmpty || !sessions[sessionIndex].principal.grants.isEmpty {
             sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }

@@ -36,7 +36,8 @@ extension Shard {
     }
 
     /// Whether a session may read a report about a schedule. The session's user must be an admin, the schedule's
-    /// creator with undiminished rights, or someone who may read every message in the schedule's topics.
+    /// creator, or someone who may read every message in the schedule's topics. The creator must still have the rights
+    /// that the schedule ran with.
     private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
         -> Bool
     {

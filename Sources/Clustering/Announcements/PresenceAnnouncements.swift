@@ -5,8 +5,9 @@ import Model
 /// A peer's announcements are kept as long as the peer is considered alive.
 ///
 /// Announcements are in no journal, so they can overtake a change to their topic, such as making it private. To prevent
-/// a leak, an entry that readers can see carries the ``TopicVersion`` that its node knew. This node holds the entry
-/// back until its own registry has reached that version. It removes the entries of a topic when the topic is deleted.
+/// a leak, the entry of a member or a typing user carries the ``TopicVersion`` that the announcing node knew. The
+/// receiving node holds the entry back until its own registry has reached that version. It also removes the entries of
+/// a topic when the topic is deleted.
 package struct PresenceAnnouncements {
     /// Returns the registry's entry for a topic name; nil if no topic has had this name.
     package typealias TopicLookup = (TopicName) -> TopicEntry?

@@ -96,8 +96,8 @@ struct PeerPresence {
     /// The keys of `held`, by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries that are kept for one peer. As many again may wait for changes to
-    /// topics. Further entries are ignored.
+    /// The maximum number of presence entries that are kept for one peer. The same limit applies separately to the
+    /// entries that wait for changes to topics. Further entries are ignored.
     static let entryLimit = 524_288
 
     /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if

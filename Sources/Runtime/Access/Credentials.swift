@@ -111,7 +111,8 @@ package struct Authentication: Sendable {
     /// Whether pages from this origin may use the cookie. An origin is trusted if it is configured by name, matches the
     /// `Host` header, or is a loopback address.
     ///
-    /// `*` is not enough. CORS does not apply to WebSockets, so any website could read its visitors' private topics.
+    /// `*` is not enough. CORS does not apply to WebSockets, so with the cookie, any website could read its visitors'
+    /// private topics.
     private func trusts(_ origin: String, host: String?) -> Bool {
         if origins.contains(origin) { return true }
         guard let scheme = origin.range(of: "://") else { return false }

@@ -1,8 +1,8 @@
 import Broker
 import Journal
 
-/// Derives the limits on topics, table rows and message ids from a node's memory. Closing connections does not free
-/// their memory, so they must never fill it.
+/// Derives the limits on topics, table rows and message ids from a node's memory. These must never fill the memory,
+/// because the node cannot free them by closing connections.
 ///
 /// Topics may use half of the memory, rows a quarter, and message ids a quarter.
 package struct MemoryShares {
@@ -10,7 +10,7 @@ package struct MemoryShares {
     private static let topicBytes = 1_200
     /// What each further event loop adds to the memory of a topic.
     private static let topicBytesPerLoop = 130
-    /// The memory of a row that counts as one (see `RowSize`), with the longest key of such a row.
+    /// The memory of the largest row that counts only once towards the limit (see `RowSize`).
     private static let rowBytes = 800
     /// The memory of a remembered message id.
     private static let messageIDBytes = 256

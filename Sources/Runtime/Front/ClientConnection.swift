@@ -3,8 +3,8 @@ import Dialects
 import Model
 import NIOCore
 
-/// A client's connection. It reads from a ``BareSocket``, or is the last handler of a channel. It receives live messages
-/// through the ``Hub``. Confined to its loop.
+/// A client's connection. It reads from a ``BareSocket``, or is the last handler of a channel. It receives live
+/// messages through the ``Hub``. Confined to its loop.
 ///
 /// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
 /// sent at the end of the event loop's current iteration (see ``Outbound``). If the queued output exceeds the high

@@ -35,8 +35,8 @@ class DuplexConnection: ClientConnection {
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
-    /// Requests that wait until the loop has served its other clients, because earlier requests changed topics that
-    /// have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
+    /// Requests that wait until the loop has served its other clients. This happens after a request has changed topics
+    /// that have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
     private var postponedRequests = Deque<(connection: ConnectionID, request: Request)>()
     /// The maximum number of postponed requests that are submitted together.
     private static let resumedAtOnce = 256

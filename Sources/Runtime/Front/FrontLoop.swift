@@ -260,7 +260,7 @@ package final class FrontLoop {
     }
 
     /// Passes the waiting messages to the broker, because a request must see all messages that this node has received.
-    /// The effects run only after the requests, because a reply can submit further requests.
+    /// The caller runs the effects only after its requests, because a reply can submit further requests.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()

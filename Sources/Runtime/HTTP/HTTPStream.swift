@@ -94,7 +94,7 @@ final class HTTPStream: Channel, ChannelCore {
     }
 
     /// Ends the registered command, if there is one. Call it when a request is finished. The response's body cannot do
-    /// this, because it does not always run: the response to a HEAD request has none.
+    /// this, because the response to a HEAD request has no body.
     func closeCall() { call.withLock { $0.take() }?.close() }
 
     /// Passes received bytes to the HTTP handlers.

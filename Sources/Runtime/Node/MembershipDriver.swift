@@ -106,7 +106,7 @@ final class MembershipDriver: Sendable {
         } else {
             update { membership, now, effects in membership.advance(to: now, into: &effects) }
         }
-        // This also keeps an idle control plane from looking stuck.
+        // The tick makes an idle control plane run, so that it does not look stuck.
         control.post(.tick)
     }
 }

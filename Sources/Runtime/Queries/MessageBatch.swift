@@ -3,10 +3,10 @@ import Model
 /// Consecutive messages of a topic, packed for a worker. Each message is a header, then its key, event, user and
 /// payload. Only the node writes batches, so the worker does not validate the messages.
 struct MessageBatch {
-    /// A batch ends with the message that makes it reach this size, in bytes.
+    /// A batch is full once it has at least this many bytes.
     static let fullSize = 256 << 10
 
-    /// Both processes run the same program, so the header is copied as it lies in memory. It has no padding.
+    /// Both processes run the same program, so the header is copied byte for byte. It has no padding.
     private struct Header {
         let time: HybridTime
         let offset: UInt64

@@ -60,7 +60,7 @@ final class QueryGuard: @unchecked Sendable {
 
     func beginPass() { passRows = 0 }
 
-    /// The number of further rows with which the query exceeds a row limit. The worker need not look for more.
+    /// One more than the number of rows that the limits still allow. The extra row shows that a limit is exceeded.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

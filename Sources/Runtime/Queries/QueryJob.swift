@@ -195,8 +195,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return execution
     }
 
-    /// Sends the collected rows if they have waited long enough. Then lets the worker run until it reports, at the
-    /// latest when it has enough rows to fill the chunk.
+    /// Sends the collected rows if they have waited long enough. Then lets the worker run until its next report. The
+    /// worker returns no more rows than are needed to fill the chunk.
     private func advance(_ execution: QueryExecution) throws(QueryStop) {
         guardian.yieldTurn()
         try guardian.check()

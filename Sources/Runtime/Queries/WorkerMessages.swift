@@ -12,7 +12,7 @@ enum WorkerMessage {
     case release(Int)
     /// SQLite has accepted the statement.
     case prepared(ResultShape)
-    /// The worker then waits until the node answers with a ``RowAllowance``.
+    /// After a report, the worker waits until the node answers with a ``RowAllowance``.
     case report(WorkerReport)
 }
 

@@ -10,7 +10,7 @@ final class WorkerProcess {
     /// Nil after the process has been reaped, because the system can then give its id to another process.
     private var id: pid_t?
 
-    /// How long a system call waits for the worker, so that the node can check whether the query must stop: 50 ms.
+    /// How long one system call waits for the worker: 50 ms. The node then checks whether the query must stop.
     private static let timeout = timeval(tv_sec: 0, tv_usec: 50_000)
     /// The only variables that a worker inherits. Others can contain secrets.
     private static let inheritedVariables = ["LD_LIBRARY_PATH", "TZ", "TZDIR"]

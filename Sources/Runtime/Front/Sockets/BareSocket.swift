@@ -111,7 +111,7 @@ final class BareSocket: PolledSocket {
         }
     }
 
-    /// Stops watching the socket, and returns its reader; nil if this has happened before.
+    /// Stops watching the socket, and returns its reader; nil if the socket is already detached.
     private func detach() -> (any SocketReader)? {
         guard let reader = reader.take() else { return nil }
         loop.poller.remove(descriptor)

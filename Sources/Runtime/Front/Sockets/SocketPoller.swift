@@ -24,7 +24,8 @@ final class SocketPoller: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundIn = Never
 
-    /// How many sockets the loop serves in one iteration. The kernel reports the others first in the next iteration.
+    /// How many sockets the loop serves in one iteration. If more are ready, the kernel reports the rest first in the
+    /// next iteration.
     private static let eventLimit = 1_024
 
     /// The buffer for all reads from the sockets. Its size limits one read.

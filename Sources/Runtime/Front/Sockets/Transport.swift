@@ -30,7 +30,7 @@ enum Transport {
         }
     }
 
-    /// False from when the buffered output exceeds the high watermark until it falls below the low watermark.
+    /// Becomes false when the buffered output exceeds the high watermark, and true again below the low watermark.
     var isWritable: Bool {
         if case .channel(let context) = self { context.channel.isWritable } else { true }
     }

@@ -31,7 +31,7 @@ final class QueryProgress {
         nextReport = LinkClock.now() + Self.interval
     }
 
-    /// Reports if it is time to. SQLite calls this regularly.
+    /// Sends a report if one is due. SQLite calls this regularly.
     func tick() {
         if LinkClock.now() >= nextReport { report(.running) }
     }
