@@ -113,7 +113,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// closes meanwhile, the session stays open and keeps its permit until this work is done.
     var hasPostponedWork: Bool { false }
 
-    /// Drops the postponed input and requests. Ends the session if only they kept it open.
+    /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
     /// Called when the socket has closed while work is postponed. Call ``disconnected()`` when that work is done.

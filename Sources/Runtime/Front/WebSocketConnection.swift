@@ -78,7 +78,7 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// A step ends after this many received or decompressed bytes. This bounds its time, and the memory of its requests.
+    /// A step ends after this many received or decompressed bytes. This bounds the step's time and memory.
     private static let bytesAtOnce = 16_384
     /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
     /// contain more than 10,000 of them.
