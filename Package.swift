@@ -51,6 +51,7 @@ let package = Package(
         .systemLibrary(name: "CUring", pkgConfig: "liburing", providers: [.apt(["liburing-dev"])]),
         .systemLibrary(name: "CEpoll"),
         .systemLibrary(name: "CMalloc"),
+        .systemLibrary(name: "CSandbox"),
 
         // The core modules contain the logic and perform no I/O.
         .target(name: "Model", dependencies: ["COpenSSL"]),
@@ -78,8 +79,8 @@ let package = Package(
         .target(
             name: "Runtime",
             dependencies: nio + [
-                "Assets", "Broker", "CEpoll", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSQLite", "CUring",
-                "CZlib", "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
+                "Assets", "Broker", "CEpoll", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSandbox", "CSQLite",
+                "CUring", "CZlib", "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "Hummingbird", package: "hummingbird"),

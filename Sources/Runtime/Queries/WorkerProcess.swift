@@ -1,5 +1,5 @@
 import Broker
-import CSQLite
+import CSandbox
 import Glibc
 
 /// The child process that runs one query. It is killed when this object is released, and when the node dies.

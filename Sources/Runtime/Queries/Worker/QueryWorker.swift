@@ -1,6 +1,7 @@
 import Broker
 import CNanomsg
 import CSQLite
+import CSandbox
 import Glibc
 
 /// The program of a worker: a child process of a node that runs one query in SQLite.

@@ -1,5 +1,5 @@
-#ifndef ROOST_CSQLITE_WORKER_H
-#define ROOST_CSQLITE_WORKER_H
+#ifndef ROOST_CSANDBOX_SHIM_H
+#define ROOST_CSANDBOX_SHIM_H
 
 // Starts and confines the processes in which SQLite runs. Swift cannot import the calls and macros that this needs.
 
