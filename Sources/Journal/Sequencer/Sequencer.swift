@@ -189,12 +189,14 @@ package struct Sequencer: Sendable {
     /// Sequences the creation of a topic. If a topic with this name was deleted earlier, the new topic gets the next
     /// generation number.
     ///
-    /// - Parameter source: for a dead-letter topic, the topic that its messages come from. The source topic must still
-    ///   exist, with the given generation. The new topic's generation is at least that of the source topic, so dead
-    ///   letters from different generations of the source are never mixed.
+    /// - Parameters:
+    ///   - source: for a dead-letter topic, the topic that its messages come from. The source topic must still exist,
+    ///     with the given generation. See ``DeadLetterGeneration`` for the generation of the new topic.
+    ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func create(
         _ name: TopicName, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability, owner: String,
-        groups: [String], settings: TopicSettings, source: TopicDefinition? = nil, at wall: WallTime,
+        groups: [String], settings: TopicSettings, source: TopicDefinition? = nil,
+        wireVersion: UInt8 = WireVersions.spoken.highest, at wall: WallTime,
         into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard registry.topic(name) == nil else { return .failure(.topicExists) }
@@ -205,7 +207,12 @@ package struct Sequencer: Sendable {
             // readers see the new dead letters.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
-        let generation = max(registry.entry(name)?.nextGeneration ?? 1, source?.generation ?? 1)
+        var generation = registry.entry(name)?.nextGeneration ?? 1
+        if let source = source ?? name.deadLetterSource.flatMap({ registry.topic($0) }) {
+            generation = DeadLetterGeneration.next(
+                forSource: source.generation, lowest: generation,
+                startsSpares: wireVersion >= WireVersions.spareGenerations)
+        }
         return write(
             .created(
                 name, generation: generation, kind: kind, durability: durability, owner: owner,

@@ -62,6 +62,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let consumerRights: UInt8 = 10
     /// The first version in which presence entries and requests say what their sender knows about the topic.
     package static let topicVersions: UInt8 = 11
+    /// The first version in which nodes know the spare numbers of ``DeadLetterGeneration``.
+    package static let spareGenerations: UInt8 = 11
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -226,7 +226,7 @@ package final class LoopLedger: Ledger, Sendable {
         return write(topic.name) { sequencer, now, batch in
             sequencer.create(
                 topic.name, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups,
-                settings: topic.settings, source: topic.source, at: now, into: &batch)
+                settings: topic.settings, source: topic.source, wireVersion: lowestWireVersion, at: now, into: &batch)
         }
     }
 

@@ -98,6 +98,29 @@ struct StalePermissionTests {
         #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
     }
 
+    @Test("does not give its dead letters to the next topic with the source's name", arguments: 0...3)
+    func leftoverLetters(deletions: Int) throws {
+        var (changer, stale) = (Node(1), Node(2))
+        try changer.create(topic)
+        let first = try #require(changer.sequencer.registry.topic(topic))
+        for _ in 0..<deletions {
+            try changer.create(letters, source: first)
+            try changer.destroy(letters)
+        }
+        stale.admit(changer.ownRecords)
+        try stale.create(letters, source: first)
+        try changer.destroy(topic)
+        try changer.create(topic)
+        let second = try #require(changer.sequencer.registry.topic(topic))
+        try changer.create(letters, source: second)
+
+        let old = try #require(stale.sequencer.registry.topic(letters))
+        let new = try #require(changer.sequencer.registry.topic(letters))
+        #expect(old.keepsDeadLetters(of: first) && new.keepsDeadLetters(of: second))
+        #expect(!old.keepsDeadLetters(of: second))
+        #expect(old.generation != new.generation, "the two topics are not merged")
+    }
+
     @Test("learns that the source topic was deleted before it gets the dead letters of its successor")
     func replacedSource() throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
