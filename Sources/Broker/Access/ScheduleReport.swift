@@ -53,8 +53,8 @@ package enum ScheduleReport {
 
     /// Extracts the schedule's owner and topics from a report. These values determine who can see the report. Returns
     /// nil if the report names no topics, as in reports from earlier versions of Roost.
-    static func audience(of message: Message) -> (owner: String?, topics: [TopicName])? {
-        guard let fields = try? JSONView(parsing: message.payload).fields([topicsKey, ownerKey]),
+    static func audience(of payload: [UInt8]) -> (owner: String?, topics: [TopicName])? {
+        guard let fields = try? JSONView(parsing: payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty
         else { return nil }
         let topics = names.compactMap { $0.string.flatMap { try? TopicName($0) } }

@@ -53,11 +53,13 @@ package struct RetainedMessage: Sendable {
         content.lengthPrefixed(draft.payload)
         let headers =
             [MessageHeader(name: contentHeader, value: content.bytes)] + metadata.headers.filter { $0 != marker }
-        return Draft(
+        var row = Draft(
             topic: .retained, event: "", key: draft.topic.text, publisher: draft.publisher, source: draft.source,
             messageID: draft.messageID, timeToLive: nil, payload: Array("{\"bytes\":\(draft.payload.count)}".utf8),
             needsOwnRecord: draft.needsOwnRecord, isAwaited: draft.isAwaited, row: unrestricted,
             metadata: MessageMetadata(contentType: .json, headers: headers))
+        row.governingTopics = [draft.topic]
+        return row
     }
 
     static func deletion(of topic: TopicName) -> Draft {

@@ -74,6 +74,9 @@ extension Shard {
             metadata: MessageMetadata(
                 contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
         draft.generation = definition?.generation
+        if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
+            draft.governingTopics = ScheduleReport.audience(of: payload)?.topics ?? []
+        }
         entry.refusal = retain(draft)
         guard entry.refusal == nil else { return batch.entries.append(entry) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))

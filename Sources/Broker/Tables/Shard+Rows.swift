@@ -43,7 +43,7 @@ extension Shard {
     {
         let principal = sessions[sessionIndex].principal
         if access.isAdmin(principal) { return true }
-        guard let audience = ScheduleReport.audience(of: message) else { return false }
+        guard let audience = ScheduleReport.audience(of: message.payload) else { return false }
         // Compare bytes, because two Unicode spellings of the same name belong to different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
         if isOwner, !principal.isAnonymous, !principal.isForeign,

@@ -94,10 +94,9 @@ package struct Sequencer: Sendable {
         guard let entry = registry.entries[draft.topic], let topic = entry.live,
             topic.isOf(generation: draft.generation)
         else { return .failure(.topicUnknown) }
-        restateSettings(of: entry, at: wall, into: &batch)
-        // The permissions of the source topic decide who may read its dead letters.
-        if let name = topic.name.deadLetterSource, let source = registry.entries[name] {
-            restateSettings(of: source, at: wall, into: &batch)
+        restateReadPermissions(of: entry, at: wall, into: &batch)
+        for name in draft.governingTopics {
+            if let other = registry.entries[name] { restateReadPermissions(of: other, at: wall, into: &batch) }
         }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
@@ -143,6 +142,16 @@ package struct Sequencer: Sendable {
         let receipt = Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: false)
         if let key { recent.insert(key, receipt, written: time, arrival: time) }
         return .success(receipt)
+    }
+
+    /// Restates the settings that decide who may read a topic: its own, and for dead letters those of their source.
+    private mutating func restateReadPermissions(
+        of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]
+    ) {
+        restateSettings(of: entry, at: wall, into: &batch)
+        if let name = entry.name.deadLetterSource, let source = registry.entries[name] {
+            restateSettings(of: source, at: wall, into: &batch)
+        }
     }
 
     /// If another process made the last change to a topic's settings, repeats that change once in this process's own

@@ -41,10 +41,11 @@ struct StalePermissionTests {
             _ = try sequencer.destroy(name, at: wall, into: &batch).get()
         }
 
-        mutating func publish(to name: TopicName) throws {
-            let draft = Draft(
+        mutating func publish(to name: TopicName, governedBy others: [TopicName] = []) throws {
+            var draft = Draft(
                 topic: name, event: "new-message", key: nil, publisher: "ann", source: "s", messageID: nil,
                 timeToLive: nil, payload: [49])
+            draft.governingTopics = others
             _ = try sequencer.publish(draft, at: wall, into: &batch).get()
         }
     }
@@ -94,6 +95,21 @@ struct StalePermissionTests {
         try changer.setPermission(.ownerOnly, of: topic)
         publisher.admit(changer.ownRecords)
         try publisher.publish(to: letters)
+        stale.admit(publisher.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+    }
+
+    @Test("gets the permissions of a topic before a message about it in another topic", arguments: [false, true])
+    func governedMessage(isAboutLetters: Bool) throws {
+        var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
+        let reports = try TopicName("$schedules")
+        for name in [topic, letters, reports] { try changer.create(name) }
+        stale.admit(changer.ownRecords)
+        try changer.setPermission(.ownerOnly, of: topic)
+        publisher.admit(changer.ownRecords)
+        try publisher.publish(to: reports, governedBy: [isAboutLetters ? letters : topic])
+        let messageAlone = stale.admit(publisher.ownRecords.filter { $0.message != nil })
+        #expect(messageAlone == [.early])
         stale.admit(publisher.ownRecords)
         #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
     }
