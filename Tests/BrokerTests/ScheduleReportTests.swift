@@ -54,6 +54,20 @@ struct ScheduleReportTests {
         #expect([creator, other].map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [3, 0])
     }
 
+    @Test(
+        "is hidden from other users if it is about another generation of the topic", arguments: [0, 1, 2] as [UInt32])
+    func otherGeneration(generation: UInt32) {
+        let admin = bench.open(0, Principal(user: "root", roles: ["admin"]))
+        let other = bench.open(1, bob)
+        bench.send(.follow("$schedules"), from: other)
+        bench.settle()
+        var publish = Command.Publish(topic: topic("$schedules"), payload: Array(#"{"topics":["open"]}"#.utf8))
+        publish.headers = [ScheduleReport.header(generations: [generation])]
+        bench.send(.publish(publish), from: admin)
+        bench.settle()
+        #expect(bench.lines(other).filter { $0.hasPrefix("event") }.count == (generation == 1 ? 1 : 0))
+    }
+
     @Test("cannot be had by SQL or by a queue group, which would show all of it")
     func ways() {
         let client = bench.open(0, bob)

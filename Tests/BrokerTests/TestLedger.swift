@@ -75,7 +75,7 @@ final class TestLedger: Ledger {
             let item = append(
                 draft.topic, topic.generation, home, payload: draft.payload, event: event, key: draft.key,
                 publisher: draft.publisher, source: draft.source, row: version,
-                formerPayload: draft.endsRow ? draft.row?.former?.payload : nil)
+                formerPayload: draft.endsRow ? draft.row?.former?.payload : nil, metadata: draft.metadata)
             let message = item.record.message!
             let receipt = Receipt(
                 partition: item.record.partition(of: message), offset: message.offset, time: item.record.time,
@@ -209,7 +209,7 @@ final class TestLedger: Ledger {
     private func append(
         _ topic: TopicName, _ generation: UInt32, _ origin: Origin, payload: [UInt8], event: String = "new-message",
         key: String? = nil, publisher: String = "", source: String = "peer", lost: UInt64 = 0, isSilent: Bool = false,
-        row: RowVersion? = nil, formerPayload: [UInt8]? = nil
+        row: RowVersion? = nil, formerPayload: [UInt8]? = nil, metadata: MessageMetadata? = nil
     ) -> Sequenced {
         let partition = Partition(origin: origin, generation: generation)
         let offset = (heads[topic] ?? Cursor())[partition] + 1 + lost
@@ -217,7 +217,8 @@ final class TestLedger: Ledger {
         places[topic, default: [:]][partition, default: [:]][offset] = sequence + 1
         let message = Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key, publisher: publisher,
-            source: source, messageID: nil, expiry: nil, payload: payload, row: row, formerPayload: formerPayload)
+            source: source, messageID: nil, expiry: nil, payload: payload, row: row, formerPayload: formerPayload,
+            metadata: metadata)
         var replaced: FormerReaders?
         if let key, row != nil {
             let before = rows[topic, default: [:]].updateValue((message, sequence + 1), forKey: key)

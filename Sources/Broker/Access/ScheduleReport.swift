@@ -18,7 +18,36 @@ package enum ScheduleReport {
     /// The header that lists the roles and groups that a query ran with. It is reserved, so no client sees it.
     private static let rightsHeader = ":rights"
 
-    /// The headers of the reports about a schedule.
+    /// The header that lists the generation of each of the report's topics. It is reserved too.
+    private static let generationsHeader = ":generations"
+
+    /// The generations of a schedule's topics. The number is 0 if the name is invalid, if the topic does not
+    /// exist, or if another user has reused its name since the schedule was created.
+    package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
+        let created = registry.creationTime(of: schedule)
+        return names.map { name in
+            guard let name, let topic = registry.topic(name),
+                !topic.isTakenOver(after: created, from: schedule.creator.user)
+            else { return 0 }
+            return topic.generation
+        }
+    }
+
+    /// The header that ties a report to these generations of its topics.
+    package static func header(generations: [UInt32]) -> MessageHeader {
+        var writer = ByteWriter()
+        for generation in generations { writer.u32(generation) }
+        return MessageHeader(name: generationsHeader, value: writer.bytes)
+    }
+
+    /// Whether a report is about these topics, and not about other topics that had or have their names.
+    static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
+        // Older nodes do not write the header. A topic that is newer than the report cannot be its subject.
+        guard let listed = report.header(generationsHeader) else { return topics.allSatisfy { $0.created < time } }
+        return listed.elementsEqual(header(generations: topics.map(\.generation)).value)
+    }
+
+    /// The headers that record the rights of a run.
     package static func headers(for action: Schedule.Action, of creator: Principal) -> [MessageHeader] {
         guard case .query = action else { return [] }
         var writer = ByteWriter()

@@ -186,6 +186,9 @@ package enum Command: Sendable {
         /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
         /// name. Clients cannot.
         package var publisher: String?
+        /// For the message of a schedule, when the schedule was created. The message is refused if another user has
+        /// reused the topic's name since then.
+        package var scheduledAt: HybridTime?
 
         package init(
             topic: TopicName, payload: [UInt8], event: String = "new-message", key: String? = nil,

@@ -181,6 +181,11 @@ extension Shard {
         {
             return refusal
         }
+        if let time = publish.scheduledAt,
+            definition.isTakenOver(after: time, from: sessions[sessionIndex].principal.user)
+        {
+            return .topicUnknown(publish.topic)
+        }
         if publish.isFromDatabase, definition.kind == .stream {
             return .invalidMessage(
                 "topic \"\(publish.topic)\" is a stream: \"source\": \"database\" works only with tables")

@@ -51,12 +51,11 @@ extension Shard {
         {
             return true
         }
+        // A deleted topic with the same name may have been private.
+        let current = audience.topics.compactMap { topics[$0]?.definition }
+        guard ScheduleReport.isAbout(current, message, publishedAt: time) else { return false }
         return audience.topics.allSatisfy { name in
-            // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same
-            // name, which may have been private.
-            guard let definition = topics[name].map({ topics.readDefinition(of: $0) }), definition.created < time else {
-                return false
-            }
+            guard let definition = topics[name].map({ topics.readDefinition(of: $0) }) else { return false }
             // Tables and the topic of schedule reports can hold messages that are hidden from this user. If the
             // schedule uses such a topic, its report could reveal something about those messages.
             guard definition.kind == .stream, name.text != ScheduleReport.topic else { return false }

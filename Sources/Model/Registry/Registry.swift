@@ -103,6 +103,13 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
+    /// The time of the record that created a schedule. It is later than the creation of every topic that the record's
+    /// node knew. Returns zero if the schedule was removed.
+    package func creationTime(of schedule: Schedule) -> HybridTime {
+        guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
+        return entry.stamp.time
+    }
+
     /// Returns the limit that a new schedule would exceed; nil if the schedule can be created.
     ///
     /// - Parameters:

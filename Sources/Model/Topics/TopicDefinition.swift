@@ -70,6 +70,11 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
+    /// Whether somebody other than `user` has reused the name of a deleted topic for this one after `time`.
+    package func isTakenOver(after time: HybridTime, from user: String) -> Bool {
+        generation > 1 && created > time && owner != user
+    }
+
     /// Whether this topic is the dead-letter topic of `source`.
     ///
     /// A dead-letter topic with the right name can be a leftover: it holds the dead letters of an earlier, deleted topic

@@ -62,6 +62,7 @@ final class ScheduleRunner: Sendable {
     }
 
     private func fire(_ firing: Scheduler.Firing) async {
+        let before = generations(of: firing.schedule)
         var outcome = await attempt(firing)
         // After a temporary failure, retry until `Scheduler.misfireWindow` has passed since the scheduled time. The
         // message has an id, so retries cannot publish it twice.
@@ -81,7 +82,14 @@ final class ScheduleRunner: Sendable {
                     "schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(refusal.sentence)",
                 ])
         }
+        // If a topic was replaced during the run, it is unknown which of the two the run has used.
+        outcome.generations = zip(before, generations(of: firing.schedule)).map { $0 == $1 ? $0 : 0 }
         await publishResult(firing, outcome, on: port)
+    }
+
+    private func generations(of schedule: Schedule) -> [UInt32] {
+        let names = ScheduleReport.topics(of: schedule.action).map { try? TopicName($0) }
+        return engine.ledger.read { ScheduleReport.generations(of: names, for: schedule, in: $0.registry) }
     }
 
     private func attempt(_ firing: Scheduler.Firing) async -> Outcome {
@@ -99,6 +107,8 @@ final class ScheduleRunner: Sendable {
     private struct Outcome {
         var rows: UInt64 = 0
         var refusal: Refusal?
+        /// The generations of the topics that the run has used.
+        var generations: [UInt32] = []
     }
 
     private func runQuery(
@@ -136,6 +146,7 @@ final class ScheduleRunner: Sendable {
         var publish = publish
         publish.messageID = firing.schedule.firingID(due: firing.due)
         publish.publisher = Self.publisher
+        publish.scheduledAt = engine.ledger.read { $0.registry.creationTime(of: firing.schedule) }
         let durability = engine.ledger.read { $0.registry.topic(publish.topic)?.durability }
         publish.acknowledgement = durability == .memory ? .accepted : .stored
         let reply = await port.perform(.publish(publish), as: firing.schedule.creator)
@@ -161,6 +172,7 @@ final class ScheduleRunner: Sendable {
         // While a node with an older version is alive, a message with headers would be refused.
         if engine.ledger.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes {
             publish.headers = ScheduleReport.headers(for: firing.schedule.action, of: firing.schedule.creator)
+            publish.headers.append(ScheduleReport.header(generations: outcome.generations))
         }
         if case .refused(let refusal) = await port.perform(.publish(publish), as: system) { report(refusal) }
     }
