@@ -130,6 +130,18 @@ def test_a_live_query_has_limits_for_rows_and_memory(guarded, sql, words):
     assert guarded.process.poll() is None
 
 
+def test_a_large_row_counts_towards_the_memory_of_a_query_with_its_size_as_json(guarded):
+    def select(character):
+        """Selects one row with 7.8 MB of this character."""
+        steps = "".join(f", t{n + 1}(x) AS MATERIALIZED (SELECT x || x || x || x || x FROM t{n})" for n in range(9))
+        sql = f"WITH t0(x) AS MATERIALIZED (SELECT char({character})){steps} SELECT x a, x b, x c, x d FROM t9"
+        return guarded.call("POST", "/api/v1/query", {"sql": sql})
+
+    assert select(ord("a"))[0] == 200
+    status, answer = select(1)
+    assert status == 400 and "more memory than allowed" in str(answer)
+
+
 def live_frames(node, sql):
     """Yields the frames of a live query as they arrive, so that a test can fail although the query never ends."""
     connection, text = lenses(node, {"sql": sql, "live": True}, compression=None, close_timeout=0)

@@ -16,6 +16,9 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private static let flushDelay: Duration = .milliseconds(200)
     /// The maximum number of result rows that a live query keeps in order to detect changes in its next result.
     private static let rememberedRows = 10_000
+    /// A result row counts towards the query's memory if its JSON is larger than this: 2 MiB. The size of a chunk
+    /// limits the memory of smaller rows.
+    private static let largeRowBytes = 2 << 20
 
     private let task: QueryTask
     let owner: QuotaOwner
@@ -44,6 +47,10 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private var workerState = WorkerReport.State.running
     private var rows: [QueryRow] = []
     private var bytes = 0
+    /// The memory that is reserved for the large rows in `rows`, and for those in the chunk that was sent last.
+    private var largeRowMemory = (collected: 0, sent: 0)
+    /// The size of all column names as JSON. Some protocols repeat the names in every row.
+    private lazy var nameBytes = columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize }
     private var number = 0
     private let began = LinkClock.now()
     private var lastDelivery = LinkClock.now()
@@ -162,6 +169,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private func slice() throws(QueryStop) {
         guard !control.withLock({ $0.isOver }) else { return }
         try guardian.check()
+        if control.withLock({ $0.hasCredit }) { memory.release(exchange(&largeRowMemory.sent, with: 0)) }
         let execution = try startedExecution()
         if isWaitingForMessages {
             try checkForNewMessages(execution)
@@ -228,10 +236,21 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             current.counts[row] = count
             guard count > remembered.counts[row] ?? 0 else { return }
         }
+        try reserveIfLarge(row, size)
         rows.append(row)
         // Add long column names to the estimated size, because some protocols repeat the names in every row.
         bytes += columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
         guardian.figures.rows += 1
+    }
+
+    /// Reserves memory for a large row until the client has read it. The event loop needs the row's JSON twice: as text
+    /// and as a frame.
+    private func reserveIfLarge(_ row: QueryRow, _ size: Int) throws(QueryStop) {
+        guard nameBytes + size * QueryValue.longestEscape > Self.largeRowBytes else { return }
+        let jsonSize = row.values.reduce(nameBytes) { $0 + $1.jsonSize }
+        guard jsonSize > Self.largeRowBytes else { return }
+        guard memory.reserve(2 * jsonSize) else { throw .refusal(.queryWrong(service.settings.memorySentence)) }
+        largeRowMemory.collected += 2 * jsonSize
     }
 
     /// Reserves memory for a result row that a live query keeps. The query compares the kept rows with its next result,
@@ -261,6 +280,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             number: number, columns: columns, rows: rows, figures: guardian.figures, end: end)
         if !rows.isEmpty || end != nil { number += 1 }
         (rows, bytes) = ([], 0)
+        memory.release(largeRowMemory.sent)
+        largeRowMemory = (collected: 0, sent: largeRowMemory.collected)
         lastDelivery = LinkClock.now()
         deliver(.success(chunk))
     }
@@ -324,6 +345,19 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
         _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in self?.schedule()
+        }
+    }
+}
+
+extension QueryValue {
+    /// The size of a control character in JSON, such as `\u0001`.
+    fileprivate static let longestEscape = 6
+
+    /// The approximate size of the value as JSON, in bytes.
+    fileprivate var jsonSize: Int {
+        switch self {
+        case .text(let text): size + text.utf8.count(where: { $0 < 0x20 }) * (Self.longestEscape - 1)
+        case .null, .bool, .integer, .real, .json, .blob: size
         }
     }
 }
