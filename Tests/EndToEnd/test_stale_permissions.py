@@ -81,3 +81,21 @@ def test_the_later_of_two_creators_can_read_nothing_after_the_merge(flags, conne
                 for method in ("history", "presence", "subscribe", "destroy-topic"):
                     with pytest.raises(Refused, match="PERMISSION_DENIED"):
                         bob.ask(method, topicName=topic)
+
+
+def test_setting_the_retention_on_a_node_that_is_cut_off_leaves_a_topic_private(flags, connect_client):
+    with Cluster(2, *flags, token=token("root", roles=["admin"])) as cluster:
+        first, stale = cluster
+        owner = connect_client(first, ANN)
+        owner.create("room")
+        cluster.await_equal_vectors()
+        stale.stop()
+        owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
+        first.stop()
+        stale.start()
+        connect_client(stale, ANN).ask("set-topic", topicName="room", retention={"messages": 500})
+        first.start()
+        cluster.await_members(2)
+        cluster.await_equal_vectors()
+        for node in cluster:
+            assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403

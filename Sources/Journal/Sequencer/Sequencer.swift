@@ -241,8 +241,11 @@ package struct Sequencer: Sendable {
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
+        // A concurrent change that sets only the retention carries the old mask. It must not bring back removed rights.
+        let step: RevisionStep = settings.permission.covers(topic.settings.permission) ? .write : .removalOfRights
+        let revision = step.revision(after: entry.revision)
         return write(
-            .changed(topic.name, generation: topic.generation, revision: entry.revision + 1, settings: settings),
+            .changed(topic.name, generation: topic.generation, revision: revision, settings: settings),
             at: wall, into: &batch)
     }
 

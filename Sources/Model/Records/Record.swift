@@ -163,8 +163,8 @@ package enum TopicChange: Sendable, Equatable {
     case created(
         TopicName, generation: UInt32, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability,
         owner: String, groups: [String], settings: TopicSettings)
-    /// Changes the settings. The revision is one higher than that of the old settings. A node that only restates
-    /// another node's change uses a revision one lower than that change.
+    /// Changes the settings. The revision is higher than that of the old settings (see ``RevisionStep``). A node that
+    /// only restates another node's change uses a revision one lower than that change.
     case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings)
     /// Deletes a generation and all earlier ones.
     case destroyed(TopicName, generation: UInt32)

@@ -1,4 +1,4 @@
-/// How far a write raises the revision of a row.
+/// How far a write raises the revision of a row, or of a topic's settings.
 ///
 /// The highest revision wins a conflict. A write that removes users or groups from a row's readers must win against
 /// concurrent writes that still list them. So the removal raises the revision by a large step, while an ordinary write
@@ -11,6 +11,8 @@ package enum RevisionStep: Sendable {
     case removalByUser
     /// A write that removes readers, by the table's owner or an admin.
     case removalByOwner
+    /// A change to a topic's settings that takes rights away.
+    case removalOfRights
 
     private static let userStep: UInt64 = 1_000_000
     private static let ownerStep: UInt64 = 1_000_000_000_000
@@ -29,6 +31,7 @@ package enum RevisionStep: Sendable {
         // about 500 billion more writes to overtake the owner.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
+        case .removalOfRights: return known + Self.userStep
         }
     }
 }

@@ -147,6 +147,9 @@ package struct PermissionMask: Equatable, Sendable {
     package var owner: Rights { Rights(rawValue: rawValue >> 7 & 127) }
     package var group: Rights { Rights(rawValue: rawValue >> 14 & 127) }
 
+    /// Whether this mask grants every right that `other` grants.
+    package func covers(_ other: PermissionMask) -> Bool { other.rawValue & ~rawValue == 0 }
+
     /// Everybody can read and publish; the owner can do everything.
     package static let standard = PermissionMask(
         guest: [.peek, .read, .create, .update, .execute], owner: .all,

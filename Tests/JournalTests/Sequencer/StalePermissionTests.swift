@@ -85,6 +85,23 @@ struct StalePermissionTests {
         for node in [publisher, changer, stale] { #expect(node.sequencer.registry == original) }
     }
 
+    @Test("does not bring back the old permissions when it changes the retention", arguments: [1, 5])
+    func concurrentRetention(changes: UInt64) throws {
+        var (changer, stale) = (Node(1), Node(2))
+        try changer.create(topic)
+        stale.admit(changer.ownRecords)
+        try changer.setPermission(.ownerOnly, of: topic)
+        for count in 1...changes {
+            let retention = Retention(messages: count)
+            _ = stale.sequencer.change(
+                topic, retention: retention, permission: nil, at: changer.wall, into: &stale.batch)
+        }
+        stale.admit(changer.ownRecords)
+        changer.admit(stale.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+        #expect(stale.sequencer.registry == changer.sequencer.registry)
+    }
+
     @Test("gets the permissions of the source topic before a dead letter")
     func deadLetter() throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
