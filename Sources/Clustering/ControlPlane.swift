@@ -107,6 +107,30 @@ package struct ControlPlane {
         members.filter { $0.state.isLiving && replication.isWritable($0.id) }.map(\.id)
     }
 
+    /// What this node still needs in order to have the registry of its peers.
+    ///
+    /// - Parameters:
+    ///   - held: the positions that this node has received, synced or not.
+    ///   - members: the members in this node's registry.
+    ///   - topics: the number of topic names in this node's registry.
+    package func registryLag(held: VersionVector, members: [NodeID], topics: Int) -> RegistryLag {
+        let peers = replication.living.map(replication.reportedVector)
+        guard !peers.isEmpty else { return .noPeer }
+        let behind = Set(
+            peers.compactMap { $0 }.flatMap { peer in
+                peer.origins.filter { peer[$0, .system] > held[$0, .system] }
+            })
+        guard behind.isEmpty else {
+            // A peer sends an origin's messages and registry records in one stream, so messages count as progress. So
+            // do the topics of a snapshot, which have no positions.
+            let positions = behind.flatMap(held.positions(of:))
+            return .fetching(progress: positions.reduce(UInt64(topics), &+))
+        }
+        if peers.contains(nil) { return .connecting }
+        let hasUnknown = membership.hasUnknownSeeds || members.contains { membership.member($0) == nil }
+        return hasUnknown ? .unknownPeers : .caughtUp
+    }
+
     package mutating func handle(
         _ input: Input, at now: MonotonicTime, ledger: any ReplicaLedger, into effects: inout [Effect]
     ) {

@@ -62,6 +62,9 @@ package struct Membership: Sendable {
 
     // MARK: Joining
 
+    /// Whether a node that is not known yet may be running at one of the addresses to join.
+    package var hasUnknownSeeds: Bool { seeds.hasUnknown(members: view.others) }
+
     /// Sets the addresses at which other nodes may be found. Replaces earlier ones.
     ///
     /// This node keeps sending hellos to each address, with exponential backoff, until it knows a live node at that

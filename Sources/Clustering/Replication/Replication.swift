@@ -352,6 +352,11 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
+    /// The synced positions that a peer has last reported; nil if its lane has not started yet.
+    func reportedVector(of peer: NodeID) -> VersionVector? {
+        index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
+    }
+
     /// Whether a node can store records, as far as this node knows. If a peer keeps sending frames but grants no flow
     /// control credit for `noCreditLimit`, this node assumes that the peer's disk refuses records.
     func isWritable(_ node: NodeID) -> Bool {

@@ -16,7 +16,7 @@ package struct Front: Sendable {
     /// Refuses new HTTP requests while the node is stopping.
     package let gate: FrontGate
 
-    /// Starts the event loops. Connections are accepted only after ``listen(on:taking:security:servesHTTP:)``.
+    /// Starts the event loops. Connections are accepted only after ``listen(on:security:servesHTTP:)``.
     package static func start(
         group: MultiThreadedEventLoopGroup, settings: FrontSettings, shardSettings: ShardSettings,
         access: AccessPolicy, services: any NodeServices, authentication: Authentication, logger: Logger
@@ -85,12 +85,21 @@ package struct Front: Sendable {
     }
 
     /// Accepts connections on an address, with or without TLS.
+    package func listen(
+        on hostPort: HostPort, security: NIOSSLContext? = nil, servesHTTP: Bool = true
+    ) async throws -> FrontListener {
+        let listener = try await bind(hostPort, security: security, servesHTTP: servesHTTP)
+        try await listener.startAccepting()
+        return listener
+    }
+
+    /// Reserves an address. Connections are accepted only after ``FrontListener/startAccepting()``.
     ///
     /// - Parameters:
     ///   - socket: an existing listening socket for this address, to use instead of a new socket.
     ///   - servesHTTP: false for a port that is only for MQTT.
-    package func listen(
-        on hostPort: HostPort, taking socket: NIOBSDSocket.Handle? = nil, security: NIOSSLContext? = nil,
+    func bind(
+        _ hostPort: HostPort, taking socket: NIOBSDSocket.Handle? = nil, security: NIOSSLContext? = nil,
         servesHTTP: Bool = true
     ) async throws -> FrontListener {
         if let security { self.security.replace(security) }

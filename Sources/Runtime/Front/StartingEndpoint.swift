@@ -4,8 +4,8 @@ import NIOCore
 import NIOHTTP1
 import NIOPosix
 
-/// Answers health checks while the node is still reading its data directory at startup. Afterwards, this endpoint hands
-/// its listening socket to the real server (``Front``), so that no connection is refused during the switch.
+/// Answers health checks while the node reads its data directory and catches up with its peers. This endpoint shares
+/// its listening socket with the real server (``Front``), so that no connection is refused during the switch.
 ///
 /// `/healthz` is answered with 200, because the process is alive. Every other request gets 503, with a text that says
 /// that the node is starting.
@@ -14,7 +14,7 @@ struct StartingEndpoint: Sendable {
     private static let connectionLimit = 256
     /// Each connection is closed after this time.
     private static let timeout: TimeAmount = .seconds(5)
-    static let reason = "this node is starting: it reads its data directory"
+    static let reason = "this node is starting: it reads its data directory, or gets the topics of its peers"
 
     private let group: MultiThreadedEventLoopGroup
     private let channel: any Channel
@@ -47,20 +47,19 @@ struct StartingEndpoint: Sendable {
         }
     }
 
-    /// Stops answering, and returns a duplicate of the listening socket. The caller must close the duplicate. Returns
-    /// nil if the socket cannot be duplicated.
-    func handOver() async throws -> NIOBSDSocket.Handle? {
+    /// Returns a duplicate of the listening socket. The caller must close the duplicate. Returns nil if the socket
+    /// cannot be duplicated.
+    func duplicateSocket() async throws -> NIOBSDSocket.Handle? {
         let channel = channel
         let socket = try await channel.eventLoop.submit {
             try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) {
                 fcntl($0, F_DUPFD_CLOEXEC, 0)
             }
         }.get()
-        await close()
         return socket.flatMap { $0 >= 0 ? $0 : nil }
     }
 
-    /// Stops answering. Call it once, and not after ``handOver()``.
+    /// Stops answering. Call it once.
     func close() async {
         _ = try? await channel.close()
         _ = try? await group.shutdownGracefully()

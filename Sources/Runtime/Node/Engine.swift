@@ -131,7 +131,6 @@ package final class Engine: Sendable {
         startReportingCounts()
         let runner = ScheduleRunner(engine: self)
         self.runner.withLock { $0 = runner }
-        runner.start()
     }
 
     /// Opens the data directory and its log. If the node was removed from its cluster, moves the old data aside and
@@ -153,19 +152,43 @@ package final class Engine: Sendable {
         return (empty, next, log, nothing)
     }
 
-    /// Contacts the nodes in the `join` setting and waits for an answer. Returns true if a node answered, or if the
-    /// setting is empty.
-    ///
-    /// Stops waiting after `timeout` or when `isOver` returns true.
-    package func join(timeout: Duration, unless isOver: () -> Bool = { false }) async throws -> Bool {
-        guard !settings.join.isEmpty else { return true }
-        membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
-        let deadline = settings.clock().monotonic + timeout
-        while settings.clock().monotonic < deadline, !isOver() {
-            if try await control.inspect({ plane, _ in plane.members.count > 1 }) { return true }
-            try await Task.sleep(for: .milliseconds(20))
+    /// Contacts the nodes in the `join` setting, waits for the registry of the peers (see ``StartupWait``), and starts
+    /// to run schedules. Stops waiting when `isOver` returns true.
+    package func join(unless isOver: () -> Bool) async throws {
+        if !settings.join.isEmpty {
+            membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
         }
-        return false
+        defer { runner.withLock { $0?.start() } }
+        let hasSeeds = settings.join.contains { $0 != settings.gossip && $0 != settings.advertisedGossip }
+        guard hasSeeds || ledger.read({ $0.registry.members.count > 1 }) else { return }
+        let began = settings.clock().monotonic
+        var wait = StartupWait(at: began)
+        while !isOver() {
+            let lag = try await control.inspect { [ledger] plane, _ in
+                let (vector, members, topics) = ledger.read {
+                    ($0.vector, Array($0.registry.members.keys), $0.registry.entries.count)
+                }
+                return plane.registryLag(held: vector, members: members, topics: topics)
+            }
+            let now = settings.clock().monotonic
+            guard wait.continues(with: lag, at: now) else { return report(lag) }
+            // The peers already leave some schedules to this node. A longer delay would skip their runs.
+            if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
+            try await Task.sleep(for: .milliseconds(10))
+        }
+    }
+
+    /// Logs what the node still lacks when it stops waiting for its peers.
+    private func report(_ lag: RegistryLag) {
+        switch lag {
+        case .noPeer where !settings.join.isEmpty:
+            logger.notice(
+                "none of the nodes in \"join\" has answered yet; the node keeps trying",
+                metadata: ["join": "\(settings.join.map(\.description).joined(separator: ","))"])
+        case .connecting, .fetching:
+            logger.warning("a peer has not sent its topics in time: the node serves clients with those that it knows")
+        case .noPeer, .unknownPeers, .caughtUp: break
+        }
     }
 
     /// Makes ``unreadiness()`` report that the node is stopping.

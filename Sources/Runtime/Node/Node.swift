@@ -43,14 +43,13 @@ package struct NodeFailure: Error, CustomStringConvertible {
 /// Runs a complete node. It only connects the ``Engine`` (storage and cluster) to the ``Front`` (client connections),
 /// and has no logic of its own.
 package enum Node {
-    /// The timeout for two waits: at startup, for an answer from another node; at shutdown, for peers to receive
-    /// everything that was sent to them.
+    /// How long a stopping node waits for its peers to receive everything that was sent to them.
     static let timeout: Duration = .seconds(3)
 
     /// Runs a node until SIGTERM, SIGINT or a fatal failure.
     ///
-    /// Prints `ready node=… listen=…` on standard output once the node accepts clients and has tried to join its
-    /// cluster. If an operator removes the node from the cluster, it restarts as a new node and prints the line again.
+    /// Prints `ready node=… listen=…` on standard output once the node has tried to join its cluster and accepts
+    /// clients. If an operator removes the node from the cluster, it restarts as a new node and prints the line again.
     /// On SIGHUP, the node calls `reread` and applies the settings that can change at runtime.
     package static func run(
         _ configuration: NodeConfiguration,
@@ -95,8 +94,12 @@ package enum Node {
             authentication = try Authentication.load(configuration)
             engine = try await Engine(settings: try EngineSettings(configuration), logger: logger) { event in
                 switch event {
-                case .failed(let reason): eventSink.yield(.stop(reason: reason))
-                case .removed: eventSink.yield(.removed)
+                case .failed(let reason):
+                    start.abandon()
+                    eventSink.yield(.stop(reason: reason))
+                case .removed:
+                    start.abandon()
+                    eventSink.yield(.removed)
                 case .asksToLeave(let user, let reply): eventSink.yield(.leave(user: user, reply))
                 }
             }
@@ -116,30 +119,30 @@ package enum Node {
             front = try await Front.start(
                 group: group, settings: settings, shardSettings: ShardSettings(configuration),
                 access: configuration.access, services: engine, authentication: authentication, logger: logger)
-            let socket = try await endpoint?.handOver()
-            endpoint = nil
-            listeners.append(try await front.listen(on: configuration.listen, taking: socket))
+            let socket = try await endpoint?.duplicateSocket()
+            listeners.append(try await front.bind(configuration.listen, taking: socket))
             if let hostPort = configuration.tlsListen {
                 guard let settings = configuration.security else {
                     preconditionFailure("a configuration with tls-listen has a certificate and a key")
                 }
-                listeners.append(try await front.listen(on: hostPort, security: try NIOSSLContext(settings)))
+                listeners.append(try await front.bind(hostPort, security: try NIOSSLContext(settings)))
             }
-            mqttListeners = try await listenForMQTT(front, configuration, logger)
+            mqttListeners = try await bindMQTTPorts(front, configuration, logger)
+            warn(configuration, logger)
+            // All ports are bound first, so that a node that cannot start does not become a member.
+            try await engine.join { start.isStopRequested }
+            await endpoint?.close()
+            endpoint = nil
+            if !start.isStopRequested {
+                for listener in listeners + mqttListeners { try await listener.startAccepting() }
+            }
         } catch {
             await endpoint?.close()
             await engine.stop(timeout: .zero)
             throw failure(error, configuration)
         }
-        warn(configuration, logger)
         let memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
             Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
-        }
-        let hasJoined = try await engine.join(timeout: timeout) { start.isStopRequested }
-        if !hasJoined, !start.isStopRequested {
-            logger.notice(
-                "none of the nodes in \"join\" has answered yet; the node keeps trying",
-                metadata: ["join": "\(configuration.join.map(\.description).joined(separator: ","))"])
         }
         let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(
             separator: " ")
@@ -171,7 +174,7 @@ package enum Node {
 
     /// Opens the MQTT-only ports. If a default port is unavailable, it is skipped without an error. This can happen
     /// when several nodes run on one machine.
-    private static func listenForMQTT(
+    private static func bindMQTTPorts(
         _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
     ) async throws -> [FrontListener] {
         var listeners: [FrontListener] = []
@@ -179,7 +182,7 @@ package enum Node {
             let security = try (wanted.isSecure ? configuration.security : nil).map { try NIOSSLContext($0) }
             let metadata: Logger.Metadata = ["address": "\(wanted.address)"]
             do {
-                listeners.append(try await front.listen(on: wanted.address, security: security, servesHTTP: false))
+                listeners.append(try await front.bind(wanted.address, security: security, servesHTTP: false))
                 logger.info("listening for MQTT", metadata: metadata)
             } catch  where wanted.isDefault {
                 logger.info(

@@ -8,13 +8,20 @@ import Synchronization
 final class StartPhase: Sendable {
     private let isStarting = Atomic<Bool>(false)
     private let isRequested = Atomic<Bool>(false)
+    private let isAbandoned = Atomic<Bool>(false)
 
-    func markStarting() { isStarting.store(true, ordering: .relaxed) }
+    func markStarting() {
+        isStarting.store(true, ordering: .relaxed)
+        isAbandoned.store(false, ordering: .relaxed)
+    }
 
     func end() { isStarting.store(false, ordering: .relaxed) }
 
-    /// Whether a signal has requested a stop.
-    var isStopRequested: Bool { isRequested.load(ordering: .relaxed) }
+    /// Whether the node is about to stop, because of a signal or after ``abandon()``.
+    var isStopRequested: Bool { isRequested.load(ordering: .relaxed) || isAbandoned.load(ordering: .relaxed) }
+
+    /// Notes that the node has failed or was removed from its cluster. This holds until the next ``markStarting()``.
+    func abandon() { isAbandoned.store(true, ordering: .relaxed) }
 
     /// Records the stop request. Ends the process if the node is still starting.
     func requestStop(_ logger: Logger) {

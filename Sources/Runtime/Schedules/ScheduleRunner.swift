@@ -22,8 +22,10 @@ final class ScheduleRunner: Sendable {
         scheduler = Mutex(Scheduler(own: engine.identity.id))
     }
 
+    /// Starts to run schedules. Later calls do nothing.
     func start() {
         loop.withLock {
+            guard $0 == nil else { return }
             $0 = Task { [weak self] in
                 while !Task.isCancelled {
                     do { try await Task.sleep(for: .milliseconds(250)) } catch { return }

@@ -48,6 +48,14 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
+    /// Whether one of the addresses belongs neither to this node nor to a known member, living or not.
+    package func hasUnknown(members: MemberList) -> Bool {
+        seeds.contains { seed in
+            guard let met = seed.met else { return !members.members.contains { $0.gossip == seed.hostPort } }
+            return met != local && members[met] == nil
+        }
+    }
+
     /// When the next hello to a seed is due.
     package func nextDeadline(members: MemberList) -> MonotonicTime {
         seeds.filter { isWanted($0, members) }.map(\.nextAt).min() ?? .distantFuture

@@ -24,6 +24,8 @@ package struct FrontListener: Sendable {
     static let backlog: Int32 = 4_096
 
     private let channel: any Channel
+    private let fronts: [FrontPort]
+    private let service: ListenerService
 
     /// The listen address. If port 0 was requested, this contains the port that the system chose.
     package var hostPort: HostPort {
@@ -31,7 +33,7 @@ package struct FrontListener: Sendable {
         return HostPort(host: address?.ipAddress ?? "", port: UInt16(address?.port ?? 0))
     }
 
-    /// Binds the address and starts to accept connections.
+    /// Binds the address. Connections wait in the kernel's queue until ``startAccepting()``.
     ///
     /// - Parameter socket: an existing listening socket for this address; nil to create a new socket.
     static func bind(
@@ -47,18 +49,25 @@ package struct FrontListener: Sendable {
             .serverChannelOption(.tcpOption(.tcp_nodelay), value: 1)
         let bound = socket.map { bootstrap.withBoundSocket($0) }
         let channel = try await (bound ?? bootstrap.bind(host: hostPort.host, port: Int(hostPort.port))).get()
+        return FrontListener(channel: channel, fronts: fronts, service: service)
+    }
+
+    /// Starts to accept connections. Call it once.
+    func startAccepting() async throws {
+        let front = fronts[0]
         try await front.eventLoop.submit {
             let pipeline = channel.pipeline.syncOperations
             let descriptor = try pipeline.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { $0 }
             guard let descriptor, let poller = front.confined?.poller else { throw ChannelError.ioOnClosedChannel }
             // When SwiftNIO takes over an existing socket, it calls `listen` again and so shortens the listen queue to
             // 128. In a large burst, some connections would then fail, or wait a second or more. Restore the length.
-            guard Glibc.listen(descriptor, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }
+            guard Glibc.listen(descriptor, Self.backlog) == 0 else {
+                throw IOError(errnoCode: errno, reason: "listen")
+            }
             let acceptor = Acceptor(descriptor, on: front.eventLoop, poller: poller, fronts: fronts, service: service)
             try pipeline.addHandler(acceptor)
             try poller.add(acceptor)
         }.get()
-        return FrontListener(channel: channel)
     }
 
     /// Stops accepting connections. Open ones are not affected.

@@ -1,0 +1,31 @@
+import Clustering
+import Model
+import Testing
+
+@Suite("A starting node")
+struct StartupWaitTests {
+    /// The second in which the node stops waiting; nil if it still waits after 100 s.
+    private func end(_ lag: (UInt64) -> RegistryLag) -> UInt64? {
+        var wait = StartupWait(at: .zero)
+        return (0...100).first { !wait.continues(with: lag($0), at: .zero + .seconds($0)) }
+    }
+
+    @Test("stops waiting as soon as it has the registry of its peers")
+    func caughtUp() {
+        #expect(end { _ in .caughtUp } == 0)
+        #expect(end { $0 < 1 ? .noPeer : .caughtUp } == 1)
+    }
+
+    @Test("gives up on peers that do not respond")
+    func silence() {
+        #expect(end { _ in .unknownPeers } == 2)
+        #expect(end { _ in .noPeer } == 3)
+        #expect(end { _ in .connecting } == 5)
+    }
+
+    @Test("waits for as long as missing records arrive")
+    func progress() {
+        #expect(end { .fetching(progress: $0) } == nil)
+        #expect(end { .fetching(progress: min($0, 50)) } == 60)
+    }
+}
