@@ -32,19 +32,20 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter isRepeat: whether the same message was already published through another process. If so, the new
+    /// - Parameter original: the receipt, if the same message was already published through another process. The new
     ///   version must not replace the version that the original message created.
     func version(
-        of draft: Draft, in table: TopicGeneration, isRepeat: Bool
+        of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
         guard let key = draft.key, let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
-        if isRepeat {
+        if let original {
             // The row may have gained readers since the original. They must not see the old value on a node that
-            // receives the copy first.
-            var readers = known?.readers
+            // receives the copy first. Once the original is replaced, its readers are unknown, so the copy gets none.
+            let stamp = Stamp(time: original.time, origin: original.partition.origin)
+            var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
             let copy = RowVersion(revision: 0, readers: readers)
             guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else { return .failure(noRoom) }

@@ -113,7 +113,7 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            switch rows.version(of: draft, in: topicGeneration, isRepeat: known != nil) {
+            switch rows.version(of: draft, in: topicGeneration, repeating: known) {
             case .failure(let refusal): return .failure(refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }

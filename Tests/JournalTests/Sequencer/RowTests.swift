@@ -187,6 +187,18 @@ struct RowTests {
         #expect(batch.last?.record.message?.row?.readers == readers)
     }
 
+    @Test("shows its own copy of a row to nobody once the original is replaced", arguments: [false, true])
+    func duplicateWithoutReaders(isReplaced: Bool) throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        _ = sequencer.admit(
+            record("a", revision: 1, position: 1, after: 0, payload: "1", id: "m"), at: wall, into: &batch)
+        if isReplaced { _ = try sequencer.publish(draft("a", "2"), at: wall, into: &batch).get() }
+        let retry = draft("a", "1", id: "m", needsOwnRecord: true)
+        #expect(try sequencer.publish(retry, at: wall, into: &batch).get().isRepeat)
+        let expected = isReplaced ? RowReaders(users: [], groups: []) : nil
+        #expect(batch.last?.record.message?.row?.readers == expected)
+    }
+
     @Test("delivers a peer's newer version even if its message id was used before")
     func original() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])

@@ -44,7 +44,9 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the index already has a version of that row, the newer of the two wins, and the
     /// method returns the location of the older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        if head.readers != nil { isRestricted = true }
+        // The copy of a retried write hides nothing if the index has a newer version, because nobody reads the copy.
+        let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
+        if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {
             readersBySequence[location.sequence] = head.readers
             return nil
