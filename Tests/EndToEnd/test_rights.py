@@ -7,6 +7,7 @@ import pytest
 
 from cluster import LIMIT, Cluster, eventually
 from live import Refused, live
+from test_requests import ask, next_request
 from tokens import auth_flags, token
 
 ROLES = """
@@ -126,3 +127,16 @@ def test_a_former_reader_does_not_learn_who_writes_a_hidden_row(node, topic):
         while (event := reader.event())["event"] != "delete":
             pass
         assert event["source"] == "" and not event.get("user")
+
+
+@pytest.mark.parametrize("answer", ["message", "error"])
+def test_a_requester_who_has_lost_her_rights_gets_no_reply(node, answer):
+    topic = f"user/mal/{answer}"
+    with live(node, node.token) as responder, live(node, token("mal", ["personal"])) as requester:
+        responder.create(topic)
+        responder.subscribe(topic, respond=True)
+        waiting = ask(requester, topic, 1, timeout=300_000)
+        request = next_request(responder)
+        responder.ask("set-topic-permission", topicName=topic, permission=127 << 7)
+        responder.ask("reply", replyTo=request["replyTo"], **{answer: "secret"})
+        assert waiting() == "PERMISSION_DENIED" and requester.events.empty()

@@ -177,6 +177,13 @@ package struct RequestRouter {
         }
     }
 
+    /// Refuses a request whose requester has lost the permission for it, and tells its responder to stop.
+    mutating func revoke(_ number: UInt64, _ refusal: Refusal, _ sessions: inout Sessions, _ turn: inout Turn) {
+        guard let request = requests[number] else { return }
+        withdraw(number, request, &turn)
+        refuse(number, refusal, &sessions, &turn)
+    }
+
     /// Handles one part of a responder's answer, and forwards it to the requester.
     package mutating func replied(
         _ id: RequestID, _ payload: [UInt8], isLast: Bool, from session: String, _ sessions: inout Sessions,

@@ -42,6 +42,15 @@ extension Shard {
         requests.resume(number, after: check, avoiding: peers, &sessions, &turn)
     }
 
+    /// Ends a pending request if its requester may no longer send it. Call this before an answer is forwarded.
+    private func checkRequester(of id: RequestID, _ turn: inout Turn) {
+        guard id.origin == ledger.origin, let (connection, name) = requests.requester(of: id.number),
+            let sessionIndex = sessions.index(of: connection), let definition = topics[name]?.definition,
+            let refusal = access.requestRefusal(on: name, definition, for: sessions[sessionIndex].principal)
+        else { return }
+        requests.revoke(id.number, refusal, &sessions, &turn)
+    }
+
     /// Returns the reason why a connection cannot answer a topic's requests; nil if it can.
     func respondRefusal(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let name = filter.exact else {
@@ -96,8 +105,11 @@ extension Shard {
             let permissions = topics[request.topic].map { TopicPermissions(of: $0.definition) }
             requests.deliverToResponder(request, under: permissions, sessions, &turn)
         case .reply(let id, let payload, let isLast, let session):
+            checkRequester(of: id, &turn)
             requests.replied(id, payload, isLast: isLast, from: session, &sessions, &turn)
-        case .failed(let id, let reason, let session): requests.failed(id, reason, from: session, &sessions, &turn)
+        case .failed(let id, let reason, let session):
+            checkRequester(of: id, &turn)
+            requests.failed(id, reason, from: session, &sessions, &turn)
         case .unanswered(let id, let reason, let session):
             requests.unanswered(id, reason, from: session, avoiding: peers, &sessions, &turn)
         case .withdrawn(let id, let connection, let session):
