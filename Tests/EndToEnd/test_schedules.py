@@ -371,3 +371,24 @@ def test_roost_schedule_uses_the_permissions_of_its_token(guarded):
     assert result.returncode == 1 and "SCHEDULE_NOT_FOUND" in result.stderr, result
     assert "ann" in output_of(roost(guarded, "schedule", "--token", ann))
     output_of(roost(guarded, "schedule", "remove", ident, "--token", ann))
+
+
+@pytest.mark.parametrize("creator", ["ann", "mal"])
+def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it(tmp_path, creator):
+    with Cluster(1, *auth_flags(tmp_path, ""), token=token("root", roles=["admin"])) as cluster:
+        node, secret = cluster[0], token("ann", roles=["user"])
+        with live(node, secret) as ann, live(node, token(creator, roles=["user"])) as successor:
+            ann.create("mine")
+            schedule = {"name": "s", "interval": 1_000, "publish": {"topic": "mine", "message": "secret"}}
+            assert node.call("POST", "/api/v1/schedules", schedule, secret)[0] == 201
+            eventually("the first run is reported", lambda: node.call("GET", "/api/v1/topics/$schedules")[0] == 200)
+            ann.ask("destroy-topic", topicName="mine")
+            successor.create("mine")
+            runs = len(ann.history("$schedules"))
+            eventually("a whole run has followed", lambda: len(ann.history("$schedules")) >= runs + 2)
+            last = ann.history("$schedules")[-1]["data"]
+            if creator == "ann":
+                assert last["success"] and successor.history("mine")
+            else:
+                assert last["code"] == "TOPIC_NOT_FOUND"
+                assert successor.history("mine") == successor.history("$schedules") == []
