@@ -51,8 +51,8 @@ package struct MQTTDecoder {
         }
         guard size <= backlog else { return nil }
         start += size
-        // An idle connection keeps no buffer.
-        if backlog == 0 { (buffer, start) = ([], 0) }
+        // Release the room of the decoded packets. An idle connection keeps no buffer.
+        if backlog <= buffer.capacity / 4 { (buffer, start) = (backlog == 0 ? [] : Array(buffer[start...]), 0) }
         return MQTTFieldReader(reader.rest.prefix(length))
     }
 
