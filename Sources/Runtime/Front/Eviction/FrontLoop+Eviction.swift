@@ -36,7 +36,8 @@ extension FrontLoop {
             guard client.stage != .closed, let connection = client.connection,
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
-            let bytes = Self.idleBytes + session.bytes + client.heldBytes
+            var bytes = Self.idleBytes + session.bytes + client.heldBytes
+            if case .channel(let context) = client.transport { bytes += tlsBytes(of: context.channel) }
             let memory = ConnectionMemory(user: session.user, address: client.address, bytes: bytes)
             candidates.append(EvictionCandidate(target: .client(connection), memory: memory))
         }
@@ -48,7 +49,7 @@ extension FrontLoop {
         for channel in sessionlessChannels {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
             let unsent = (try? channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
-            let bytes = Self.idleBytes + (relay?.unansweredBytes ?? 0) + unsent
+            let bytes = Self.idleBytes + (relay?.unansweredBytes ?? 0) + unsent + tlsBytes(of: channel)
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
             candidates.append(EvictionCandidate(target: .channel(channel), memory: memory))
@@ -60,6 +61,10 @@ extension FrontLoop {
             candidates.append(EvictionCandidate(target: .httpCall(connection), memory: estimate))
         }
         return candidates
+    }
+
+    private func tlsBytes(of channel: any Channel) -> Int {
+        (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.outputCapacity ?? 0
     }
 
     /// Ends connections and calls from the start of `targets` until the time is up. Returns the remaining ones.

@@ -71,6 +71,9 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var isAnswered = false
     /// Whether a read from the socket is postponed until the scheduler runs this connection's next step.
     private var isReadHeld = false
+    /// The size of the buffer in which TLS encrypts, in bytes. NIOSSL never shrinks this buffer, and ignores its own
+    /// setting `maximumPreservedOutboundBufferCapacity`.
+    private(set) var outputCapacity = 0
 
     init(scheduler: HandshakeScheduler, address: NetworkAddress?, sniffer: Sniffer) {
         self.scheduler = scheduler
@@ -123,6 +126,7 @@ final class TLSThrottle: ChannelDuplexHandler {
         // the timeout, so that the client gets the full time for the rest of the handshake.
         if !isAnswered, wasDelayed { sniffer?.restartTimeout() }
         isAnswered = true
+        outputCapacity = max(outputCapacity, unwrapOutboundIn(data).capacity)
         context.write(data, promise: promise)
     }
 
