@@ -41,6 +41,11 @@ package protocol Ledger: AnyObject {
     /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
 
+    /// Replaces a topic with an empty one that has the same definition. Nobody can take the name in between.
+    ///
+    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
+    func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal>
+
     /// How far this node has received `origin`'s changes to the registry (topics, members and schedules): the position
     /// of the last record received, or 0 if there is none.
     func registryPosition(of origin: Origin) -> UInt64
@@ -88,6 +93,16 @@ extension Ledger {
     /// Deletes a topic unconditionally.
     package func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
         destroyTopic(name, authorizedBy: nil)
+    }
+
+    /// The default for ledgers that only one thread uses.
+    package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
+        destroyTopic(known.name, authorizedBy: known).flatMap { _ in
+            createTopic(
+                TopicCreation(
+                    name: known.name, kind: known.kind, durability: known.durability, owner: known.owner,
+                    groups: known.groups, settings: known.settings))
+        }
     }
 
     /// The default for ledgers whose peers all run this build.

@@ -272,6 +272,9 @@ package enum Command: Sendable {
         /// The topic's owner. If nil, the owner from the configuration applies; if none is configured, the creator
         /// becomes the owner. Only an admin may name another user.
         package var owner: String?
+        /// If true, the topic must exist, and is replaced with an empty one. The new topic takes all its properties
+        /// from the old one. This needs the permission to delete the topic.
+        package var replacesTopic = false
 
         package init(
             name: TopicName, kind: TopicDefinition.Kind = .stream, durability: TopicDefinition.Durability = .disk,

@@ -5,6 +5,7 @@ extension Shard {
         _ create: Command.CreateTopic, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
+        if create.replacesTopic { return replaceTopic(create.name, reference, sessionIndex, &turn) }
         let session = sessions[sessionIndex]
         let rule = access.rule(for: create.name)
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
@@ -75,13 +76,26 @@ extension Shard {
         let action = AuditedAction(.deleteTopic, on: name.text)
         guard let topic = authorize(action, name, reference, sessionIndex, &turn) else { return }
         let result = ledger.destroyTopic(name, authorizedBy: topics[topic].definition)
-        // Delete the topic's dead letters too. Otherwise, a user who later creates a topic with the same name could
-        // read the old dead letters.
-        if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
-        if case .success = result { deleteRetained(of: name) }
+        if case .success = result { deleteDerivedData(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) {
             .topicDestroyed($0.name)
         }
+    }
+
+    private func replaceTopic(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
+        guard let topic = authorize(action, name, reference, sessionIndex, &turn) else { return }
+        let result = ledger.replaceTopic(topics[topic].definition)
+        if case .success = result { deleteDerivedData(of: name) }
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
+    }
+
+    /// Deletes the dead letters and the retained message of a deleted topic.
+    private func deleteDerivedData(of name: TopicName) {
+        if let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
+        deleteRetained(of: name)
     }
 
     func changeTopic(

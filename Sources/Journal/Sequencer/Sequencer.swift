@@ -264,6 +264,25 @@ package struct Sequencer: Sendable {
         return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 
+    /// Replaces a topic with an empty one that has the same owner, groups and settings. Returns the new definition.
+    ///
+    /// The creation is written first, and takes effect with the deletion. So no node ever sees the name unused.
+    ///
+    /// - Parameter known: the definition that the caller used to check permissions. If the topic's permissions have
+    ///   changed since then, the call is refused.
+    package mutating func replace(
+        _ known: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]
+    ) -> Result<TopicDefinition, SequencerRefusal> {
+        guard let topic = registry.topic(known.name) else { return .failure(.topicUnknown) }
+        guard known.hasSamePermissions(as: topic) else { return .failure(.topicChanged) }
+        _ = write(
+            .created(
+                topic.name, generation: topic.generation.addingWithSaturation(1), kind: topic.kind,
+                durability: topic.durability, owner: topic.owner, groups: topic.groups, settings: topic.settings),
+            at: wall, into: &batch)
+        return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch)
+    }
+
     /// Sequences the record that announces this node as a cluster member. It must be the first record that the node
     /// writes after it starts.
     package mutating func introduce(name: String, at wall: WallTime, into batch: inout [Sequenced]) {

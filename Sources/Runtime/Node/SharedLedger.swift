@@ -247,6 +247,11 @@ package final class LoopLedger: Ledger, Sendable {
         }
     }
 
+    package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
+        if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
+        return write(known.name) { sequencer, now, batch in sequencer.replace(known, at: now, into: &batch) }
+    }
+
     package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
 
     package func endTurn() {

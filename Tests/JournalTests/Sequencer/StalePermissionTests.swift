@@ -154,6 +154,22 @@ struct StalePermissionTests {
         #expect(old.generation != new.generation, "the two topics are not merged")
     }
 
+    @Test("never sees the name of a replaced topic unused")
+    func replacedTopic() throws {
+        var (changer, stale) = (Node(1), Node(2))
+        try changer.create(topic)
+        try changer.setPermission(.ownerOnly, of: topic)
+        stale.admit(changer.ownRecords)
+        let old = try #require(changer.sequencer.registry.topic(topic))
+        let new = try changer.sequencer.replace(old, at: stale.wall, into: &changer.batch).get()
+        #expect(new.generation == 2 && new.owner == old.owner && new.settings == old.settings)
+        for record in changer.ownRecords {
+            stale.admit([record])
+            #expect(stale.sequencer.registry.topic(topic)?.settings == old.settings)
+        }
+        #expect(stale.sequencer.registry.topic(topic) == new)
+    }
+
     @Test("learns that the source topic was deleted before it gets the dead letters of its successor")
     func replacedSource() throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))

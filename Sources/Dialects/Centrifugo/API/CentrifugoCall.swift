@@ -105,22 +105,17 @@ package struct CentrifugoCall {
         }
     }
 
-    /// Deletes a channel's history: destroys the channel's topic, and creates it again with the same settings.
+    /// Deletes a channel's history: replaces the channel's topic with an empty one that has the same settings.
     private func removeHistory(of channel: CentrifugoChannel) throws -> Progress<Outcome> {
         try channel.requireHistory()
         return Self.ask(.topicPermission(channel.topic)) { reply in
             if case .refused(.topicUnknown) = reply { return Self.result([]) }
             guard case .permission(let topic) = reply else { throw CentrifugoError(reply: reply) }
             guard topic.kind == .stream else { throw CentrifugoError(.notAvailable, "the topic is a table") }
-            let empty = Command.CreateTopic(
-                name: topic.name, durability: topic.durability, retention: topic.settings.retention,
-                permission: topic.settings.permission, owner: topic.owner)
-            // Ignore the reply to `createTopic`. The command fails if a subscriber recreates the topic first, but the
-            // history is deleted either way.
-            return .needs([.destroyTopic(topic.name), .createTopic(empty)]) { replies in
-                guard case .topicDestroyed = replies[0] else {
-                    return .done(.failure(CentrifugoError(reply: replies[0])))
-                }
+            var empty = Command.CreateTopic(name: topic.name)
+            empty.replacesTopic = true
+            return Self.ask(.createTopic(empty)) { reply in
+                guard case .topicCreated = reply else { throw CentrifugoError(reply: reply) }
                 return Self.result([])
             }
         }
