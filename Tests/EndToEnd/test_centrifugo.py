@@ -350,6 +350,21 @@ def test_removing_history_makes_subscribers_start_again(nodes, raw, name):
     assert data_of(ann.ask("history", channel=name, limit=-1)) == []
 
 
+def test_removing_history_keeps_the_owner_and_the_groups(nodes, name):
+    ann, bob = (token(user, ["user"], groups=["staff"]) for user in ("ann", "bob"))
+    with live(nodes[0], ann) as owner, live(nodes[0], bob) as colleague, live(nodes[0], token("eve", ["user"])) as eve:
+        owner.create(name, permission=127 << 7 | 3 << 14)
+        for _ in range(10):
+            owner.publish(name, "secret", ack="stored")
+            assert len(colleague.history(name)) == 1
+            for _ in range(20):
+                eve.send({"method": "create-topic", "attributes": {"topicName": name}})
+            api(nodes[0]).history_remove(cent.HistoryRemoveRequest(channel=name))
+            assert colleague.history(name) == []
+        with pytest.raises(Refused):
+            eve.history(name)
+
+
 def test_the_api_sees_the_whole_cluster(nodes, raw, name):
     members = [raw(node, "ann") for node in nodes.nodes]
     for member in members:
