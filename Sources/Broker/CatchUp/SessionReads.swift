@@ -24,6 +24,8 @@ package struct SessionReads<Job> {
     package mutating func dequeue(limit: Int) -> Job? {
         guard runningCount < limit, let next = waiting.popFirst() else { return nil }
         byteCount -= next.bytes
+        // Free the storage, which may have held a job for each of thousands of topics.
+        if waiting.isEmpty { waiting = [] }
         return next.job
     }
 

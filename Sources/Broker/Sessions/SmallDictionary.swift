@@ -33,6 +33,7 @@ struct SmallDictionary<Key: Hashable, Value> {
                 defer { if let value { first = (key, value) } }
                 yield &value
             } else {
+                defer { others.shrinkIfSparse() }
                 yield &others[key]
             }
         }
@@ -50,5 +51,14 @@ struct SmallDictionary<Key: Hashable, Value> {
         let removed = self[key]
         if removed != nil { self[key] = nil }
         return removed
+    }
+}
+
+extension Dictionary {
+    /// Frees the unused capacity once less than an eighth of it is in use. A dictionary never does this by itself, so
+    /// a client could hold memory that no limit counts. The removals since the last resize pay for the copy.
+    mutating func shrinkIfSparse() {
+        guard capacity > 16, count < capacity / 8 else { return }
+        self = Dictionary(lazy.map { ($0.key, $0.value) }) { first, _ in first }
     }
 }

@@ -133,6 +133,7 @@ struct SelectorStore {
         guard let count = uses[selector] else { return }
         uses[selector] = count > 1 ? count - 1 : nil
         if count == 1 { size -= selector.size }
+        uses.shrinkIfSparse()
     }
 
     /// How many bytes the selector would add to the store.

@@ -71,6 +71,7 @@ struct SessionWildcards {
         let shape = Self.shape(of: filter)
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
         if shapes[shape] == nil { levelCount -= Self.levels(in: shape) }
+        if isEmpty { filters = Self.noFilters }
     }
 
     /// Adds a filter, and charges it to the quota of `user` if its shape is new.
