@@ -121,7 +121,8 @@ def test_a_ping_flood_from_clients_that_never_read_needs_little_memory(node):
     """The unread pongs fill the socket buffer and a small buffer of the node. Then the node stops reading from these
     clients."""
     burst = masked(0x89, b"") * 2_000
-    with Bystanders(node, growth=32 * MEBIBYTE):
+    # Each client costs up to 256 KiB of output and 128 KiB of waiting input, plus the buffers' overhead.
+    with Bystanders(node, growth=48 * MEBIBYTE):
         # For each client, the part of the burst that is not sent yet.
         stuck = {raw(node, dial=narrow_connection)[0]: burst for _ in range(50)}
         sent, idle = 0, 0
