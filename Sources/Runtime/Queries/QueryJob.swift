@@ -38,6 +38,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         var timer: Scheduled<Void>?
         /// Ends the query if one pass (one execution of the statement) exceeds the node's time limit.
         var passTimer: Scheduled<Void>?
+        /// Whether a timer will make a live query look for new messages.
+        var hasCheckTimer = false
     }
 
     // The properties below need no lock: only the thread that currently runs the query uses them.
@@ -344,7 +346,11 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
-        _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in self?.schedule()
+        // `resume()` also leads here. Without this check, each call would start another endless series of timers.
+        guard !control.withLock({ exchange(&$0.hasCheckTimer, with: true) }) else { return }
+        _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in
+            self?.control.withLock { $0.hasCheckTimer = false }
+            self?.schedule()
         }
     }
 }
