@@ -64,7 +64,7 @@ extension FrontLoop {
     }
 
     private func tlsBytes(of channel: any Channel) -> Int {
-        (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.outputCapacity ?? 0
+        (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.heldBytes ?? 0
     }
 
     /// Ends connections and calls from the start of `targets` until the time is up. Returns the remaining ones.

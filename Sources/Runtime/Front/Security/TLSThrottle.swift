@@ -48,6 +48,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// The maximum input that is buffered while a connection waits for the scheduler: 16 KiB. At this limit, the node
     /// stops reading from the connection.
     private static let heldLimit = 16_384
+    /// The memory of an unfinished handshake, as measured: 72 KiB.
+    private static let handshakeBytes = 72 << 10
     /// A read counts as expensive if TLS needs more than this time to process it. Normal decryption takes only a
     /// fraction of this time, even for the largest read.
     private static let expensiveRead = Duration.microseconds(250)
@@ -73,13 +75,16 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var isReadHeld = false
     /// The size of the buffer in which TLS encrypts, in bytes. NIOSSL never shrinks this buffer, and ignores its own
     /// setting `maximumPreservedOutboundBufferCapacity`.
-    private(set) var outputCapacity = 0
+    private var outputCapacity = 0
 
     init(scheduler: HandshakeScheduler, address: NetworkAddress?, sniffer: Sniffer) {
         self.scheduler = scheduler
         self.address = address
         self.sniffer = sniffer
     }
+
+    /// The approximate memory that TLS needs for this connection, in bytes.
+    var heldBytes: Int { outputCapacity + (sniffer == nil ? 0 : Self.handshakeBytes) }
 
     fileprivate var isOpen: Bool { context != nil }
 
