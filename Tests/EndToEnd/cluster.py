@@ -7,6 +7,7 @@ import os
 import random
 import secrets
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -159,6 +160,14 @@ class Node:
         """Sends SIGKILL, which is like a crash."""
         self.process.kill()
         self.process.wait(STOP_LIMIT)
+
+    def pause(self):
+        """Sends SIGSTOP, and waits until all threads have stopped. On a busy machine, some run on for a while."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
 
     def stop(self):
         """Sends SIGTERM for a clean stop, and returns the exit code."""

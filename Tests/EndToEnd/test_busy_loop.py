@@ -1,7 +1,6 @@
 """Many connections send costly input at once, so the node must postpone most of it."""
 
 import json
-import signal
 import socket
 from contextlib import ExitStack, closing, contextmanager
 
@@ -32,11 +31,11 @@ def node(monkeypatch):
 @contextmanager
 def stopped(node):
     """The node finds everything that is sent meanwhile in one iteration of its loop."""
-    node.process.send_signal(signal.SIGSTOP)
+    node.pause()
     try:
         yield
     finally:
-        node.process.send_signal(signal.SIGCONT)
+        node.resume()
 
 
 def test_a_cheap_request_overtakes_costly_input(node):

@@ -1,7 +1,6 @@
 """Tests that three nodes behave like one broker: clients can do everything at every node."""
 
 import json
-import signal
 import socket
 
 import pytest
@@ -141,14 +140,14 @@ def test_a_node_that_was_considered_dead_catches_up_on_a_memory_topic(fresh_thre
     subscribe_when_known(b, topic)
     a.publish(topic, "before", ack="accepted")
     assert b.event()["data"] == "before"
-    silent = fresh_three[1].process
-    silent.send_signal(signal.SIGSTOP)
+    silent = fresh_three[1]
+    silent.pause()
     try:
         eventually("the others consider the silent node dead", lambda: "node-2" not in living(fresh_three[0]))
         for number in range(50):
             a.publish(topic, number, ack="accepted")
     finally:
-        silent.send_signal(signal.SIGCONT)
+        silent.resume()
     # Nothing else is published. The messages come from the ring buffer of the first node.
     assert [event["data"] for event in b.take(50)] == list(range(50))
 

@@ -2,7 +2,6 @@
 another node, even if its old node was killed."""
 
 import json
-import signal
 import uuid
 
 import pytest
@@ -302,14 +301,14 @@ def test_a_node_that_was_frozen_gives_up_a_consumer_that_has_moved(three, connec
     create(three, publisher, topic)
     first = consumer(three[0])
     first.consume(topic)
-    three[0].process.send_signal(signal.SIGSTOP)
+    three[0].pause()
     try:
         eventually("the others miss the node", lambda: len(alive(three[1])) == 2)
         second = consumer(three[1])
         publisher.replicate(topic, 1)
         assert second.process(1) == [1]
     finally:
-        three[0].process.send_signal(signal.SIGCONT)
+        three[0].resume()
     assert first.other() == {"type": "taken-over"}
     three.await_members(3)
     third = consumer(three[0])

@@ -4,7 +4,6 @@ nodes."""
 import json
 import os
 import secrets
-import signal
 import socket
 import subprocess
 
@@ -122,13 +121,13 @@ def test_a_node_with_a_different_cluster_key_is_reported(three, tmp_path):
 def test_hanging_and_dead_nodes_are_reported(fresh_three, tmp_path):
     three = fresh_three
     url = ["--url", f"http://{three[0].front}"]
-    three[2].process.send_signal(signal.SIGSTOP)
+    three[2].pause()
     try:
         code, findings = doctor(tmp_path, *url)
         ((result, message, _),) = findings["members"]
         assert (code, result) == (1, "problem") and three[2].name in message
     finally:
-        three[2].process.send_signal(signal.SIGCONT)
+        three[2].resume()
     three[2].kill()
     eventually("the others consider it dead", lambda: three[0].metric("roost_members", state="dead"))
     _, findings = doctor(tmp_path, *url)

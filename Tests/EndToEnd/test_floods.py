@@ -4,7 +4,6 @@ import contextlib
 import itertools
 import json
 import select
-import signal
 import socket
 import ssl
 
@@ -96,12 +95,12 @@ def test_a_flood_of_tls_handshakes_does_not_delay_another_address(tmp_path):
             answered = select.poll()
             for each in flood:
                 answered.register(each, select.POLLIN)
-            secure.node.process.send_signal(signal.SIGSTOP)
+            secure.node.pause()
             try:
                 for each in (*flood, other):
                     each.sendall(hello)
             finally:
-                secure.node.process.send_signal(signal.SIGCONT)
+                secure.node.resume()
             assert other.recv(1)
             before = len(answered.poll(0))
             assert all(each.recv(1) for each in flood)

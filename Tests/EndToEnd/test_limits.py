@@ -3,7 +3,6 @@
 import http.client
 import json
 import re
-import signal
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -159,7 +158,7 @@ def test_a_closed_connection_counts_until_its_request_has_finished():
         head = f"Host: {node.front}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
         try:
             for peer in peers:
-                peer.process.send_signal(signal.SIGSTOP)
+                peer.pause()
             abandoned = dial()
             abandoned.sendall(f"POST /api/v1/topics/t/messages HTTP/1.1\r\n{head}\r\n{body}".encode())
             eventually("the request waits", lambda: node.metric("roost_messages_published_total") > published)
@@ -168,7 +167,7 @@ def test_a_closed_connection_counts_until_its_request_has_finished():
             assert upgrade_status() == 503
         finally:
             for peer in peers:
-                peer.process.send_signal(signal.SIGCONT)
+                peer.resume()
         eventually("the address may connect again", lambda: upgrade_status() == 101)
 
 

@@ -2,7 +2,6 @@
 ends with a reply or an error."""
 
 import json
-import signal
 import threading
 
 import pytest
@@ -194,7 +193,7 @@ def test_a_request_fails_if_its_reply_is_lost_with_the_responders_node(fresh_thr
     """The responder's node accepts the reply, but dies before it can forward it. The requester must get an error."""
     connect_client(fresh_three[0]).create(WORK)
     fresh_three.await_equal_vectors()
-    silent = fresh_three[0].process
+    silent = fresh_three[0]
     for _ in range(10):
         clients = requester, other, responder = [connect_client(fresh_three[number]) for number in (0, 0, 2)]
         responder.subscribe(WORK, respond=True)
@@ -206,7 +205,7 @@ def test_a_request_fails_if_its_reply_is_lost_with_the_responders_node(fresh_thr
             json.dumps({"method": "reply", "attributes": {"replyTo": places[name], "message": "x" * 500_000, "done": False}})
             for name in ("a", "b") for _ in range(7)
         ]  # fmt: skip
-        silent.send_signal(signal.SIGSTOP)
+        silent.pause()
         try:
             for frame in flood:
                 responder.send(frame)
@@ -218,7 +217,7 @@ def test_a_request_fails_if_its_reply_is_lost_with_the_responders_node(fresh_thr
             # tries again.
             assert refused.code == "INVALID_MESSAGE", refused
         finally:
-            silent.send_signal(signal.SIGCONT)
+            silent.resume()
         for client in clients:
             client.close()
         fresh_three.await_members(3)

@@ -1,6 +1,5 @@
 """Tests what users can read while nodes disagree about a topic, and afterwards."""
 
-import signal
 
 import pytest
 
@@ -30,7 +29,7 @@ def test_a_former_reader_on_a_stalled_node_gets_no_new_presence_state(flags, con
         cluster.await_equal_vectors()
         for client in (member, reader):
             client.subscribe("room", presence=True)
-        stalled.process.send_signal(signal.SIGSTOP)
+        stalled.pause()
         try:
             eventually("the others give up on the node", lambda: is_dead(stalled, first) and is_dead(stalled, second))
             owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
@@ -39,7 +38,7 @@ def test_a_former_reader_on_a_stalled_node_gets_no_new_presence_state(flags, con
             first.kill()
             member.ask("set-presence", topicName="room", state="secret")
         finally:
-            stalled.process.send_signal(signal.SIGCONT)
+            stalled.resume()
         while (frame := reader.other())["type"] != "unsubscribed":
             assert "secret" not in str(frame)
         owner = connect_client(stalled, ANN)
