@@ -52,7 +52,8 @@ def test_a_cheap_request_overtakes_costly_input(node):
 
 
 @pytest.mark.parametrize("ending", [b"", masked(0x88, b"")], ids=["without a close frame", "with a close frame"])
-def test_postponed_input_is_processed_after_the_client_has_left(node, ending):
+@pytest.mark.parametrize("reads_on", [True, False], ids=["half closed", "closed"])
+def test_postponed_input_is_processed_after_the_client_has_left(node, ending, reads_on):
     with ExitStack() as stack:
         senders = [stack.enter_context(closing(Wire(node))) for _ in range(SENDERS // 4)]
         subscriber = stack.enter_context(live(node))
@@ -61,8 +62,11 @@ def test_postponed_input_is_processed_after_the_client_has_left(node, ending):
         with stopped(node):
             for number, wire in enumerate(senders):
                 first, last = (request("publish", topicName="order", message=[number, step]) for step in range(2))
-                wire.socket.sendall(first + COSTLY * 2 + last + ending)
-                wire.socket.shutdown(socket.SHUT_WR)
+                wire.socket.sendall(first + COSTLY * 4 + last + ending)
+                if reads_on:
+                    wire.socket.shutdown(socket.SHUT_WR)
+                else:
+                    wire.close()
         received = [event["data"] for event in subscriber.take(2 * len(senders))]
         for number in range(len(senders)):
             assert [step for sender, step in received if sender == number] == [0, 1]

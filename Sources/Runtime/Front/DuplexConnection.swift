@@ -47,6 +47,8 @@ class DuplexConnection: ClientConnection {
     /// Received bytes that are not decoded yet; never empty. These are at most two reads, or what the kernel had
     /// buffered when the client closed the socket.
     private var postponedInput: ByteBuffer?
+    /// Whether ``receive(_:)`` is running. It holds input that is neither decoded nor postponed yet.
+    private var isReceiving = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
     /// Whether the connection pauses because the client has sent many ``NoOpMessages``.
@@ -86,6 +88,8 @@ class DuplexConnection: ClientConnection {
             return setReading(false)
         }
         var rest = bytes
+        isReceiving = true
+        defer { isReceiving = false }
         while !rest.isEmpty, mayDecode, let count = loop.input.runImmediately({ decode(rest) }) {
             rest = UnsafeRawBufferPointer(rebasing: rest[count...])
         }
@@ -100,7 +104,9 @@ class DuplexConnection: ClientConnection {
         return !awaitsControlPlane && (transport == nil || !(hasTooManyUnreadReplies || isPausedByDialect))
     }
 
-    override var hasPostponedWork: Bool { postponedInput != nil || hasPostponedRequests }
+    override var hasPostponedWork: Bool {
+        postponedInput != nil || hasPostponedRequests || (isReceiving && stage == .open)
+    }
 
     /// Asks for a turn if postponed work can continue, or if the session must end.
     private func scheduleTurn() {
