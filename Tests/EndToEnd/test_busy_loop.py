@@ -7,7 +7,8 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from cluster import Cluster
-from live import live
+from crowd import address, upgrade
+from live import LIMIT, live
 from wire import Wire, masked
 
 SENDERS = 100
@@ -70,3 +71,25 @@ def test_postponed_input_is_processed_after_the_client_has_left(node, ending, re
         received = [event["data"] for event in subscriber.take(2 * len(senders))]
         for number in range(len(senders)):
             assert [step for sender, step in received if sender == number] == [0, 1]
+
+
+def test_a_session_that_outlives_its_socket_counts_towards_the_address_behind_a_proxy(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    limit = 3
+    with Cluster(1, "--limits-connections-per-address", str(limit), "--trusted-proxies", "127.0.0.1") as cluster:
+        node = cluster[0]
+        head = upgrade(node, "/live", "X-Forwarded-For: 203.0.113.7")
+        for _ in range(5):
+            with ExitStack() as stack:
+                wires = [stack.enter_context(socket.create_connection(address(node), LIMIT)) for _ in range(limit)]
+                for wire in wires:
+                    wire.sendall(head)
+                accepted = [wire for wire in wires if b" 101 " in wire.recv(4_096)]
+                with stopped(node):
+                    for wire in accepted:
+                        wire.sendall(COSTLY * 4)
+                        wire.shutdown(socket.SHUT_WR)
+                for wire in accepted:
+                    while wire.recv(1 << 20):
+                        pass
+            assert node.metric("roost_connections") <= limit + 1  # the request for the metrics

@@ -148,7 +148,10 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if let connection { loop.stopDirectSend(connection) }
         _ = outbound.takeAll()
         backlog = nil
-        if hasPostponedWork { finishPostponedWork() } else { disconnected() }
+        guard hasPostponedWork else { return disconnected() }
+        // Behind a proxy, the client's address was counted only until the socket closed.
+        permit = permit?.countingTowards(address)
+        finishPostponedWork()
     }
 
     /// Ends the session after the socket has closed.

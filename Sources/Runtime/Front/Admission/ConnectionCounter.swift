@@ -45,6 +45,13 @@ final class ConnectionPermit: Sendable {
         self.address = address
     }
 
+    /// Returns a permit that replaces this one, and that also counts towards the limit of the client's address.
+    func countingTowards(_ client: NetworkAddress?) -> ConnectionPermit {
+        guard address == nil, let client else { return self }
+        _ = counter.enter(client)
+        return ConnectionPermit(counter, address: client)
+    }
+
     /// Call this when a connection with this permit has closed.
     func end() {
         counter.leave()
