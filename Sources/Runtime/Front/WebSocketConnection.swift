@@ -46,6 +46,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
+        // The client's pong may be waiting behind postponed input.
+        unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
