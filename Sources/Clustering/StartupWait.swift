@@ -28,6 +28,8 @@ package struct StartupWait {
     private static let laneLimit = Duration.seconds(5)
     /// How long the node waits for missing records while none arrive. It is long enough to repeat a pull that failed.
     private static let stallLimit = Duration.seconds(10)
+    /// The longest wait. Without it, a node that copies more slowly than its peers write would never start.
+    private static let totalLimit = Duration.seconds(300)
 
     private let began: MonotonicTime
     private var progress: UInt64?
@@ -40,6 +42,7 @@ package struct StartupWait {
 
     /// Returns whether the node must keep waiting.
     package mutating func continues(with lag: RegistryLag, at now: MonotonicTime) -> Bool {
+        guard now - began < Self.totalLimit else { return false }
         switch lag {
         case .noPeer: return now - lastProgress < Self.firstPeerLimit
         case .connecting: return now - lastProgress < Self.laneLimit

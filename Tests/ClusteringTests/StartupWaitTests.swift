@@ -4,10 +4,10 @@ import Testing
 
 @Suite("A starting node")
 struct StartupWaitTests {
-    /// The second in which the node stops waiting; nil if it still waits after 100 s.
+    /// The second in which the node stops waiting; nil if it still waits after 1,000 s.
     private func end(_ lag: (UInt64) -> RegistryLag) -> UInt64? {
         var wait = StartupWait(at: .zero)
-        return (0...100).first { !wait.continues(with: lag($0), at: .zero + .seconds($0)) }
+        return (0...1_000).first { !wait.continues(with: lag($0), at: .zero + .seconds($0)) }
     }
 
     @Test("stops waiting as soon as it has the registry of its peers")
@@ -23,9 +23,9 @@ struct StartupWaitTests {
         #expect(end { _ in .connecting } == 5)
     }
 
-    @Test("waits for as long as missing records arrive")
+    @Test("waits while missing records arrive, but for at most five minutes")
     func progress() {
-        #expect(end { .fetching(progress: $0) } == nil)
+        #expect(end { .fetching(progress: $0) } == 300)
         #expect(end { .fetching(progress: min($0, 50)) } == 60)
     }
 }
