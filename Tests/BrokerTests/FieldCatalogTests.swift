@@ -52,15 +52,15 @@ struct FieldCatalogTests {
         for name in ["a.b", "a.b[1].c", "list[3]", "list[0].x"] { #expect(found.find(name) != .nothing, "\(name)") }
     }
 
-    @Test(
-        "finds the longest names in work that grows as they do, however messages are made", .timeLimit(.minutes(1)),
-        arguments: ["1", "null"])
+    @Test("finds the longest names in work that grows as they do, however messages are made", arguments: ["1", "null"])
     func longest(value: String) throws {
         var message = value
         for _ in 0..<7 { message = #"{"a": \#(message), "a.a": \#(message), "a.a.a": \#(message)}"# }
         let found = try catalog(message)
         let name = Array(repeating: "a", count: SQLStatement.limit / 2).joined(separator: ".")
-        for _ in 0..<5 { #expect((found.find(name) == .nothing) == (value == "1")) }
+        expectNoQuadraticWork {
+            for _ in 0..<5 { #expect((found.find(name) == .nothing) == (value == "1")) }
+        }
     }
 
     @Test("says which fields are meant where only case tells them apart")

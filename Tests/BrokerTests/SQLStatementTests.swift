@@ -190,7 +190,7 @@ struct SQLStatementTests {
 
     /// The arguments are the parts that are repeated to make a statement of the maximum size.
     @Test(
-        "reads statements of the largest size in work that grows as they do", .timeLimit(.minutes(1)),
+        "reads statements of the largest size in work that grows as they do",
         arguments: [
             ("1 FROM t WHERE ", "a#,", "1"), ("1 FROM t WHERE ", "a#.b,", "1"), ("1 FROM t WHERE ", "a,", "1"),
             ("", "a# b#,", "1"), ("1 FROM t, u, v WHERE ", "a.b=1 OR ", "1"), ("1 FROM t GROUP BY ", "a#,", "1"),
@@ -203,8 +203,9 @@ struct SQLStatementTests {
         let count = (SQLStatement.limit - 60) / (part.utf8.count + 4)
         let parts = (0..<count).map { part.replacing("#", with: "\($0)") }
         let text = "SELECT " + head + parts.joined() + tail
-        // If the work grew with the square of the length, each call would take many seconds.
-        for _ in 0..<3 { _ = try? SQLStatement(text) }
+        expectNoQuadraticWork {
+            for _ in 0..<3 { _ = try? SQLStatement(text) }
+        }
     }
 
     @Test("survives any text")

@@ -68,14 +68,16 @@ struct LensesTests {
         #expect(conversation.ends(after: reply, to: request.reference))
     }
 
-    @Test("gives each of thousands of equally named members its own name", .timeLimit(.minutes(1)))
+    @Test("gives each of thousands of equally named members its own name")
     func members() throws {
         let request = try ask(#"{"sql": "SELECT *, 1 AS a FROM cc_payments"}"#)
         let message = "{" + Array(repeating: #""a":0"#, count: 20_000).joined(separator: ",") + "}"
         let row = QueryRow(values: [.json(Array(message.utf8)), .integer(1)])
         let second = QueryColumn(name: "a", taken: [Array("a".utf8)])
         let reply = chunk([QueryColumn(name: "_value", role: .message), second], [row])
-        let record = try #require(encode(reply, to: request).last)
+        var last: String?
+        expectNoQuadraticWork { last = encode(reply, to: request).last }
+        let record = try #require(last)
         #expect(record.contains(#""value":{"a":0,"a_1":0,"a_2":0,"#) && record.contains(#","a_19999":0,"a_20000":1}"#))
     }
 

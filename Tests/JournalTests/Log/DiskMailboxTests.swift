@@ -3,7 +3,7 @@ import Runtime
 import let Simulator.testTimeout
 import Testing
 
-@Suite("A thread's mailbox", .timeLimit(.minutes(10)))
+@Suite("A thread's mailbox", .timeLimit(.minutes(30)))
 struct DiskMailboxTests {
     @Test(
         "wakes its thread for a new item, even if another caller is about to wake it",

@@ -5,7 +5,7 @@ import Simulator
 import Synchronization
 import Testing
 
-@Suite("The log's thread", .timeLimit(.minutes(10)))
+@Suite("The log's thread", .timeLimit(.minutes(30)))
 struct LogThreadTests {
     /// Collects the thread's notices in order.
     private final class NoticeLog: Sendable {

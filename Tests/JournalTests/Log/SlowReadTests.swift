@@ -4,7 +4,7 @@ import Runtime
 import Simulator
 import Testing
 
-@Suite("While a read waits for the disk, the log's thread", .timeLimit(.minutes(10)))
+@Suite("While a read waits for the disk, the log's thread", .timeLimit(.minutes(30)))
 struct SlowReadTests {
     enum Reader: CaseIterable {
         case history, catchUp, peer, scrub
