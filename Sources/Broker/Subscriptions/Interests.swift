@@ -16,8 +16,8 @@ package struct Interests {
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
     /// The filters that have no subscriptions left, and are waiting to be withdrawn from the other nodes at a limited
-    /// rate. Whenever this loop adds a new filter, it also withdraws one of these at once. So the other nodes hold at
-    /// most this loop's peak number of filters.
+    /// rate. Whenever this loop adds a new filter, it also withdraws one of these at once. So the other nodes never
+    /// store more filters for this loop than the loop has used at one time.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have

@@ -3,8 +3,8 @@ import Model
 extension Shard {
     /// Delivers the records in the loop's mailbox, if one of them changes a topic.
     ///
-    /// Call this before any decision that depends on permissions. A busy loop can be far behind its mailbox, while
-    /// another loop has already told a client that its topic is now private.
+    /// Call this before any decision that depends on permissions. Otherwise a busy loop could use old permissions,
+    /// although another loop has already told a client that a topic is now private.
     func applyTopicChanges(_ turn: inout Turn) {
         if ledger.lastTopicChange > topics.deliveredThrough { deliver(ledger.drainMailbox(), &turn) }
     }

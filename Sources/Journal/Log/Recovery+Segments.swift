@@ -37,8 +37,8 @@ extension Recovery {
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:
-            // A segment created just before a power failure may have no header yet, and is discarded. If the header is
-            // known to have been synced, treat it as damage instead, and still read the rest of the file.
+            // A segment created just before a power failure may have no header yet, and is discarded. But if the header
+            // was synced, its absence means that the file is damaged. In that case, read the rest of the file.
             guard isDurable(firstSequence, SegmentFormat.headerSize - 1) else {
                 recovered.truncated = LogHole(file: name, from: 0, to: bytes.count)
                 log.segments.append(firstSequence: firstSequence, size: 0)

@@ -5,7 +5,7 @@ package enum ReturnPolicy: Sendable {
     case never
     /// The message is returned only if it has not been sent yet.
     case unsent
-    /// The message is returned unless the destination node confirmed it. So a returned message may in fact have
-    /// arrived.
+    /// The message goes back to its sender unless the destination node confirmed that it arrived. So a returned message
+    /// may in fact have arrived.
     case unconfirmed
 }

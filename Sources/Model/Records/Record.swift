@@ -7,8 +7,8 @@ package final class Record: Sendable {
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// How many metadata records (such as topic creations) the writer's `system` journal had when this record was
-    /// written. A node must apply those metadata records before this one.
+    /// The number of registry changes (such as topic creations) that the writer had written before this record. A node
+    /// must apply those changes before this record.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.

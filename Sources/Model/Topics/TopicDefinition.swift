@@ -77,8 +77,8 @@ package final class TopicDefinition: Equatable, Sendable {
 
     /// Whether this topic is the dead-letter topic of `source`.
     ///
-    /// A dead-letter topic with the right name can be a leftover: it holds the dead letters of an earlier, deleted topic
-    /// with the source's name. Its generation shows this (see ``DeadLetterGeneration``).
+    /// A dead-letter topic with the right name can be a leftover: it holds the dead letters of an earlier, deleted
+    /// topic with the source's name. Its generation shows this (see ``DeadLetterGeneration``).
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && DeadLetterGeneration.source(of: generation) >= source.generation
     }

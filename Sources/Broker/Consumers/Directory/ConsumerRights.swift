@@ -12,7 +12,7 @@ import Model
 /// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
 /// is usually enough.
 struct ConsumerRights: Equatable, Sendable {
-    /// Empty if the token has no claim.
+    /// The token's `topics` claim in encoded form; empty if the token has none.
     let encoded: [UInt8]
 
     /// Whether these rights allow everything that `other` allows. Only `read`, `write` and `consume` are compared.

@@ -150,7 +150,7 @@ package struct AnnouncementProgress {
         if case .interest = item { interestFrame = frame }
     }
 
-    /// The version of this node's presence that the peer will have once all sent frames arrive.
+    /// The newest version of this node's presence set that was sent to the peer. It may not have arrived yet.
     package var sentPresence: UInt64 { presence.sent }
 
     // MARK: Confirmations

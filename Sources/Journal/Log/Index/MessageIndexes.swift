@@ -48,7 +48,8 @@ struct MessageIndexes: Sequence, Sendable {
     /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. The position is valid
     /// until any other change.
     ///
-    /// The index takes its full size afterwards, so call this method only for a topic that is likely to grow.
+    /// This converts the compact index of a single message to the full form, which uses more memory. So call it only
+    /// for a topic that is likely to grow.
     mutating func position(of key: TopicGeneration) -> Int? {
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }

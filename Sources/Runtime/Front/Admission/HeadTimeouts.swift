@@ -12,7 +12,7 @@ final class HeadTimeouts {
     private let timeout: TimeAmount
     /// The connections that have not sent a request head yet. Their number is bounded by the connection limit.
     private var waiting: [Ticket: (sniffer: Sniffer, deadline: NIODeadline)] = [:]
-    /// The number of the connection that has waited longest; equal to `next` if no connection is waiting.
+    /// The ticket of the connection that has waited longest; equal to `next` if no connection is waiting.
     private var oldest: Ticket = 0
     private var next: Ticket = 0
     private var isTimerSet = false

@@ -9,7 +9,7 @@ protocol SocketReader: AnyObject {
 
     /// Called when the socket has closed. It is not called after the socket has moved to a channel.
     ///
-    /// - Parameter permit: the connection's permit. The reader must end it.
+    /// - Parameter permit: the connection's permit. The conforming type must end the permit.
     func socketClosed(wasReset: Bool, permit: ConnectionPermit)
 }
 
