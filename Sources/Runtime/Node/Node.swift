@@ -115,6 +115,7 @@ package enum Node {
         var listeners: [FrontListener] = []
         let mqttListeners: [FrontListener]
         let front: Front
+        var memoryGuard: Task<Void, Never>?
         do {
             front = try await Front.start(
                 group: group, settings: settings, shardSettings: ShardSettings(configuration),
@@ -129,6 +130,10 @@ package enum Node {
             }
             mqttListeners = try await bindMQTTPorts(front, configuration, logger)
             warn(configuration, logger)
+            // Joining can take minutes, and the data of the peers may fill the memory meanwhile.
+            memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
+                Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
+            }
             // All ports are bound first, so that a node that cannot start does not become a member.
             try await engine.join { start.isStopRequested }
             await endpoint?.close()
@@ -137,12 +142,11 @@ package enum Node {
                 for listener in listeners + mqttListeners { try await listener.startAccepting() }
             }
         } catch {
+            memoryGuard?.cancel()
+            await memoryGuard?.value
             await endpoint?.close()
             await engine.stop(timeout: .zero)
             throw failure(error, configuration)
-        }
-        let memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
-            Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
         }
         let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(
             separator: " ")
