@@ -4,7 +4,7 @@ import Journal
 /// Derives the limits on topics, table rows and message ids from a node's memory. These must never fill the memory,
 /// because the node cannot free them by closing connections.
 ///
-/// Topics may use half of the memory, rows a quarter, and message ids a quarter.
+/// Topics may use a third of the memory, rows an eighth, and message ids an eighth.
 package struct MemoryShares {
     /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
     private static let topicBytes = 1_200
@@ -26,12 +26,12 @@ package struct MemoryShares {
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
-        topicCeiling = bytes / 2 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
+        topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
         // Users with few topics may exceed the normal limit by a quarter. Even then, some room is left for admins.
         topics = min(ShardSettings().topics, topicCeiling / 4 * 3)
         // Users with few rows may exceed the normal limit by a quarter too.
-        rows = min(SequencerSettings().rows, bytes / 5 / Self.rowBytes)
-        messageIDs = min(SequencerSettings().capacity, bytes / 4 / Self.messageIDBytes)
+        rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
+        messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
     }
 }
 
