@@ -1,4 +1,4 @@
-"""A small node refuses new topics and table rows before they fill its memory."""
+"""A small node refuses new topics, table rows and messages before they fill its memory."""
 
 import json
 from contextlib import closing
@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from bystanders import MEBIBYTE
-from cluster import Cluster
+from cluster import Cluster, eventually
 from live import Refused, live
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -17,21 +17,23 @@ BATCH = 500
 
 
 @pytest.fixture
-def node(tmp_path, monkeypatch):
+def node(request, tmp_path, monkeypatch):
+    memory = getattr(request, "param", MEMORY)
     monkeypatch.setenv("ROOST_LOOPS", "1")
-    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {MEMORY}}}\n"), token=ROOT) as cluster:
+    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {memory}}}\n"), token=ROOT) as cluster:
         yield cluster[0]
 
 
 def fill(node, user, method, attributes):
     """Repeats a request with a new number for `%d`, until the node says that it has no room. Returns that error."""
     request = json.dumps({"id": 1, "method": method, "attributes": attributes})
+    reply_count = BATCH * len(attributes["topicName"].split(","))
     with closing(Wire(node, token=user)) as wire:
         for first in range(0, MEMORY // 1_000, BATCH):
             numbers = range(first, first + BATCH)
             wire.socket.sendall(b"".join(masked(0x81, (request % number).encode()) for number in numbers))
             replies = []
-            while len(replies) < BATCH:
+            while len(replies) < reply_count:
                 replies += [reply for reply in wire.receive() if '"ok":' in reply]
             for reply in replies:
                 if "limits.memory-bytes" in reply:
@@ -56,3 +58,26 @@ def test_rows_cannot_fill_the_memory(node):
         eve.publish("eve", "existing rows work", key="0")
         ada.create("ada", kind="table")
         ada.publish("ada", "others have room", key="0")
+
+
+def accepts(client, topic):
+    try:
+        client.publish(topic, 1)
+    except Refused:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
+def test_stored_messages_cannot_fill_the_memory(node):
+    topics = [f"eve-{number}" for number in range(10)]
+    with live(node, EVE) as eve, live(node, ADA) as ada:
+        for topic in topics:
+            eve.create(topic)
+        ada.create("ada")
+        attributes = {"topicName": ",".join(topics), "messageId": "%d", "message": 1}
+        assert "shorten the retention" in fill(node, EVE, "publish", attributes)
+        ada.publish("ada", "others have room")
+        for topic in topics[1:]:
+            eve.ask("destroy-topic", topicName=topic)
+        eventually("the index has room again", lambda: accepts(eve, topics[0]))

@@ -23,6 +23,8 @@ package struct Sequencer: Sendable {
     private var rows: RowHeads
     /// For each topic, the stamp of the last change that this process has restated. At most one per existing topic.
     private var restated: [TopicName: Stamp] = [:]
+    /// The topics to which this node's clients cannot add messages. The records of peers are still accepted.
+    package var indexShortage = IndexShortage.nobody
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
         origin = start.origin
@@ -109,6 +111,8 @@ package struct Sequencer: Sendable {
         if let key, let known, let duplicate = recent.duplicate(of: key) {
             return .success(known.asRepeat(sequence: duplicate))
         }
+        // A duplicate is never refused, because its publisher must learn that the original was stored.
+        if known == nil, indexShortage.stops(topic) { return .failure(.indexFull) }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)

@@ -18,6 +18,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowLimit(Int)
     /// The node has no memory for another topic or row.
     case shortOfMemory
+    /// The log's index has no memory for another message of this topic.
+    case indexFull
 }
 
 /// What happened to a peer's record.

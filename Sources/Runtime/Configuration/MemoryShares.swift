@@ -1,10 +1,10 @@
 import Broker
 import Journal
 
-/// Derives the limits on topics, table rows and message ids from a node's memory. These must never fill the memory,
+/// Derives the limits on stored data from a node's memory. This data must never fill the memory,
 /// because the node cannot free them by closing connections.
 ///
-/// Topics may use a third of the memory, rows an eighth, and message ids an eighth.
+/// Topics may use a third of the memory, the log's index a quarter, rows an eighth, and message ids an eighth.
 package struct MemoryShares {
     /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
     private static let topicBytes = 1_200
@@ -23,6 +23,8 @@ package struct MemoryShares {
     package let rows: Int
     /// The most message ids that the node remembers: ``SequencerSettings/capacity``.
     package let messageIDs: Int
+    /// The normal limit on the memory of the log's index, in bytes: ``LogThread/Settings/indexBytes``.
+    package let indexBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -32,6 +34,8 @@ package struct MemoryShares {
         // Users with few rows may exceed the normal limit by a quarter too.
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
+        // Users with few messages may exceed the normal limit by a quarter.
+        indexBytes = bytes / 5
     }
 }
 

@@ -11,6 +11,7 @@ struct LogLoop: ~Copyable {
     /// Records that have a sequence number but are not written to the log yet.
     private var pending = Deque<Sequenced>()
     private var reads: ReadQueue
+    private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     /// Whether the time for surveys ran out, so that some of them may not have been tried.
     private var hasPostponedSurveys = false
@@ -52,6 +53,7 @@ struct LogLoop: ~Copyable {
         self.settings = settings
         self.clocks = clocks
         self.notify = notify
+        indexBudget = settings.indexBytes.map { IndexBudget(limit: $0) }
         notifiedDurable = log.durableThrough
         let now = clocks().monotonic
         compactAt = now + settings.compactionInterval
@@ -69,6 +71,7 @@ struct LogLoop: ~Copyable {
     ) {
         if log.isShortOfSpace { stall(.full) }
         while !isClosing {
+            checkIndex(mayHaveShrunk: false)
             let now = clocks().monotonic
             let next = nextWakeup(after: now)
             for command in mailbox.drain(until: next, wakingAbove: wakeThreshold(until: next, from: now)) {
@@ -90,6 +93,7 @@ struct LogLoop: ~Copyable {
                     isCompacting = true
                     compactions.put(ticket)
                 }
+                checkIndex(mayHaveShrunk: true)
                 writeRepairs()
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
@@ -101,6 +105,11 @@ struct LogLoop: ~Copyable {
         syncs.put(nil)
         compactions.put(nil)
         shutDown()
+    }
+
+    private mutating func checkIndex(mayHaveShrunk: Bool) {
+        guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
+        notify(.indexShortage(shortage))
     }
 
     private mutating func startSyncIfDue(_ syncs: DiskMailbox<SyncTicket?>) {

@@ -23,6 +23,8 @@ package final class LogThread: Sendable {
         case failed(StorageError)
         /// What a compaction did. Not sent if it changed nothing.
         case compacted(CompactionSummary)
+        /// The log's index has exceeded ``Settings/indexBytes``, or has room again.
+        case indexShortage(IndexShortage)
         /// Background work failed: a compaction, a repair, the scrub or the end of a backup. The log continues.
         case maintenanceFailed(StorageError)
         /// Parts of the log are damaged. The lost records must be requested from peers.
@@ -52,6 +54,8 @@ package final class LogThread: Sendable {
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
+        /// The memory for the log's index, in bytes: see ``IndexBudget``. Default nil, which means no limit.
+        package var indexBytes: Int?
         /// The read rate of the scrub, in bytes per second. The scrub is a background check that reads closed segments
         /// to find disk damage. 0 disables it. Default 4 MiB.
         package var scrubRate = 4 << 20

@@ -62,6 +62,9 @@ final class LogMonitor: Sendable {
         case .compacted(let done):
             logger.debug(
                 "log compacted", metadata: ["dropped": "\(done.dropped)", "rewritten": "\(done.rewritten)"])
+        case .indexShortage(let shortage):
+            ledger.setIndexShortage(shortage)
+            report(shortage)
         case .damaged(let found):
             for hole in found.holes {
                 logger.error(
@@ -77,5 +80,20 @@ final class LogMonitor: Sendable {
         case .maintenanceFailed(let error):
             logger.warning("log maintenance failed", metadata: ["error": "\(error)"])
         }
+    }
+
+    private func report(_ shortage: IndexShortage) {
+        let owners: String
+        switch shortage {
+        case .nobody: return logger.notice("the index of the log has room again: publishes are accepted")
+        case .owners(let names): owners = names.sorted().joined(separator: ",")
+        case .everybody: owners = "*"
+        }
+        logger.warning(
+            """
+            the index of the log has used up its share of limits.memory-bytes: the topics of these owners refuse \
+            publishes; shorten their retention, or give the node more memory
+            """,
+            metadata: ["owners": "\(owners)"])
     }
 }

@@ -320,6 +320,7 @@ extension EngineSettings {
         versions = configuration.wireVersions
         if let shares = configuration.memoryShares {
             sequencer.rows = shares.rows
+            logThread.indexBytes = shares.indexBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
         }
         logThread.scrubRate = configuration.scrubBytesPerSecond

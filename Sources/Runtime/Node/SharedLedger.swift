@@ -83,6 +83,9 @@ package final class SharedLedger: Sendable {
     /// Makes this node refuse new topics and rows from its clients, or accept them again.
     func setShortOfMemory(_ isShort: Bool) { state.withLock { $0.sequencer.isShortOfMemory = isShort } }
 
+    /// Sets the topics in which this node refuses new messages from its clients.
+    func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
+
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
     /// the event loops, the log and the control plane.
     ///
@@ -301,6 +304,10 @@ extension Refusal {
                 "this node has reached its limit of \(limit) table rows (large rows count as several): "
                     + "delete unused tables"
                     + (limit < SequencerSettings().rows ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
+        case .indexFull:
+            self = .unavailable(
+                "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "
+                    + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
         case .shortOfMemory:
             self = .unavailable(
                 "this node has no memory for new topics or rows: delete unused topics and tables, "

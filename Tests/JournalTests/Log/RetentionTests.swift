@@ -29,6 +29,18 @@ struct RetentionTests {
         #expect(try log.follow(cursor: resolved.cursor).gaps.isEmpty)
     }
 
+    @Test("frees the memory of the index when it drops messages with repeated ids", arguments: [1_000, 1_000_000])
+    mutating func indexMemory(secondTime: UInt64) throws {
+        var (log, budget) = (try Log.open(storage).log, IndexBudget(limit: 100_000))
+        try log.append([author.creation(retention: Retention(seconds: 2_000))])
+        let beforeMessages = budget.update(from: log, mayHaveShrunk: false)
+        for time in [1_000, secondTime] { try log.store((1...3_000).map { author.message(time: time, id: "\($0)") }) }
+        let afterMessages = budget.update(from: log, mayHaveShrunk: false)
+        _ = try log.compact(at: .at(4_000_000))
+        let afterRetention = budget.update(from: log, mayHaveShrunk: true)
+        #expect([beforeMessages, afterMessages, afterRetention] == [nil, .owners(["ann"]), .nobody])
+    }
+
     @Test("limits the bytes of payload")
     mutating func bytes() throws {
         var log = try Log.open(storage).log

@@ -38,9 +38,19 @@ struct DuplicateIndex: Sendable {
     private var singles = SingleCopies()
     /// For messages that are stored more than once: maps the local sequence number of each copy to the message's key.
     private var several: [UInt64: UInt64] = [:]
+    /// The number of copies in `groups`.
+    private var groupedCount = 0
 
-    /// The number of keys held in memory, including obsolete keys that ``prune(where:)`` has not freed yet.
-    var allocatedCount: Int { groups.count + singles.allocatedCount }
+    /// The number of keys held in memory, plus the messages that reuse a key without being duplicates. It includes the
+    /// obsolete ones that ``prune(where:)`` has not freed yet.
+    var allocatedCount: Int { max(groups.count, groupedCount - several.count) + singles.allocatedCount }
+
+    /// The approximate memory used by the index, in bytes.
+    var byteCount: Int {
+        // A dictionary has 4 buckets of 16 bytes for every 3 entries. An array has an overhead of about 48 bytes.
+        let tables = (groups.capacity + several.capacity) * 22
+        return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2
+    }
 
     /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
     ///
@@ -49,12 +59,14 @@ struct DuplicateIndex: Sendable {
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
+        groupedCount -= groups[key]?.count ?? 0
         guard var copies = groups.removeValue(forKey: key) ?? singles.remove(key).map({ [$0] }) else {
             singles.insert(copy, for: key)
             return []
         }
         let index = copies.lastIndex { $0.stamp < copy.stamp }.map { $0 + 1 } ?? 0
         copies.insert(copy, at: index)
+        groupedCount += copies.count
         defer { groups[key] = copies }
         let cluster = Self.cluster(around: index, in: copies, window)
         guard cluster.count > 1 else { return [] }
@@ -83,7 +95,9 @@ struct DuplicateIndex: Sendable {
         guard copies[cluster].allSatisfy(\.isGone) else { return Self.updates(on: copies[cluster]) }
         for copy in copies[cluster] { several[copy.sequence] = nil }
         groups[key]!.removeSubrange(cluster)
+        groupedCount -= cluster.count
         if groups[key]!.isEmpty { groups[key] = nil }
+        releaseSpareCapacity()
         return []
     }
 
@@ -102,7 +116,9 @@ struct DuplicateIndex: Sendable {
         for (key, copies) in groups {
             let kept = copies.filter { several[$0.sequence] != nil || isRetained($0) }
             if kept.count < copies.count { groups[key] = kept.isEmpty ? nil : kept }
+            groupedCount -= copies.count - kept.count
         }
+        releaseSpareCapacity()
     }
 
     /// Renumbers the partitions. `numbers` maps old numbers to new numbers. If a partition is not in `numbers`, its
@@ -125,6 +141,17 @@ struct DuplicateIndex: Sendable {
                 kept.append(copy)
             }
             groups[key] = kept.isEmpty ? nil : kept
+            groupedCount -= copies.count - kept.count
+        }
+    }
+
+    /// Rebuilds the dictionaries if they are mostly empty, because a dictionary never shrinks by itself.
+    private mutating func releaseSpareCapacity() {
+        if groups.capacity > 8 * groups.count + 64 {
+            groups = Dictionary(uniqueKeysWithValues: groups.map { ($0.key, $0.value) })
+        }
+        if several.capacity > 8 * several.count + 64 {
+            several = Dictionary(uniqueKeysWithValues: several.map { ($0.key, $0.value) })
         }
     }
 
@@ -189,6 +216,7 @@ extension DuplicateIndex {
                 if flags & 2 != 0 { several[sequence] = key }
             }
             groups[key] = copies
+            groupedCount += copies.count
         }
     }
 }
@@ -207,6 +235,7 @@ private struct SingleCopies: Sendable {
     }
 
     var allocatedCount: Int { keys.all.count }
+    var byteCount: Int { keys.all.isEmpty ? 0 : keys.byteCount + copies.byteCount }
 
     var all: some Sequence<(key: UInt64, copy: DuplicateIndex.Copy)> {
         keys.all.indices.lazy.map { (key: keys.all[$0], copy: copy(at: $0)) }.filter { !$0.copy.isGone }

@@ -13,6 +13,9 @@ struct HashList: Sendable {
     /// the value 0. A slot that refers to `all[i]` holds i + 1.
     private var slots: [UInt32] = []
 
+    /// The memory used by the values and the table, in bytes.
+    var byteCount: Int { 8 * all.capacity + 4 * slots.count }
+
     func index(of value: UInt64) -> Int? {
         guard !slots.isEmpty else { return all.firstIndex(of: value) }
         let number = slots[slot(for: value)]

@@ -34,6 +34,9 @@ struct MessageIndex: Sendable {
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
 
+    /// The approximate memory used by the entries and the message ids, in bytes.
+    var byteCount: Int { partitions.reduce(duplicates.byteCount) { $0 + $1.byteCount } }
+
     /// How copies of a message are recognized.
     struct Deduplication: Sendable {
         /// The duplicate window: the longest time between two messages that still count as copies.

@@ -20,6 +20,9 @@ struct MessageIndexes: Sequence, Sendable {
     /// The topics in which compaction has work to do. A single message never needs such work.
     var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
+    /// The approximate memory of each topic's index, in bytes. The compact indexes of single messages are left out.
+    var byteCounts: [(topic: TopicName, bytes: Int)] { full.map { ($0.key.name, $0.value.byteCount) } }
+
     func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
         var (fullOnes, singleOnes) = (full.makeIterator(), singles.makeIterator())
         return AnyIterator {

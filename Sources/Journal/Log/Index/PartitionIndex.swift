@@ -27,6 +27,8 @@ struct PartitionIndex: Sendable {
 
     var count: Int { storage.count }
     var isEmpty: Bool { count == 0 }
+    /// The approximate memory used by the entries, in bytes.
+    var byteCount: Int { storage.byteCount }
 
     /// The partition's entry, if appending it to a new index gives exactly this index; nil otherwise.
     var onlyEntry: Entry? {

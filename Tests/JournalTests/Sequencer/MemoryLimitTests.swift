@@ -1,0 +1,68 @@
+import Journal
+import Model
+import Testing
+
+@Suite("A sequencer with little memory")
+struct MemoryLimitTests {
+    private let wall = WallTime(milliseconds: 1_000_000)
+    private var sequencer: Sequencer
+    private var batch: [Sequenced] = []
+
+    init() { sequencer = Self.sequencer(node: 1) }
+
+    private static func sequencer(node: UInt64) -> Sequencer {
+        let origin = Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: 10))
+        return Sequencer(start: SequencerStart(origin: origin))
+    }
+
+    @discardableResult
+    private mutating func create(_ name: String, owner: String, after delay: Duration = .zero) throws
+        -> SequencerRefusal?
+    {
+        let result = sequencer.create(
+            try TopicName(name), kind: .stream, durability: .disk, owner: owner, groups: [],
+            settings: TopicSettings(), at: wall + delay, into: &batch)
+        if case .failure(let refusal) = result { return refusal }
+        return nil
+    }
+
+    @discardableResult
+    private mutating func publish(to name: String, id: String? = nil) throws -> SequencerRefusal? {
+        let draft = Draft(
+            topic: try TopicName(name), event: "", key: nil, publisher: "eve", source: "s", messageID: id,
+            timeToLive: nil, payload: [49])
+        if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
+        return nil
+    }
+
+    @Test("stops the large owners first when the index is full, and everybody when the reserve is used up")
+    func owners() {
+        #expect(IndexShortage(usage: ["eve": 1_000, "ada": 49], limit: 1_000) == .owners(["eve"]))
+        #expect(IndexShortage(usage: ["eve": 9_000, "ada": 49], limit: 1_000) == .owners(["eve"]))
+        #expect(IndexShortage(usage: ["eve": 1_000, "ada": 50], limit: 1_000) == .owners(["eve", "ada"]))
+        let crowd = Dictionary(uniqueKeysWithValues: (1...32).map { ("user\($0)", 40) })
+        #expect(IndexShortage(usage: crowd, limit: 1_000) == .everybody)
+    }
+
+    @Test("refuses new messages while the index is full, except duplicates and those of the node itself")
+    mutating func fullIndex() throws {
+        for (name, owner) in [("large", "eve"), ("small", "ada"), ("$groups", "eve")] { try create(name, owner: owner) }
+        try publish(to: "large", id: "1")
+        sequencer.indexShortage = .owners(["eve"])
+        let refusals = [
+            try publish(to: "large", id: "2"), try publish(to: "large", id: "1"), try publish(to: "small"),
+            try publish(to: "$groups"),
+        ]
+        #expect(refusals == [.indexFull, nil, nil, nil])
+    }
+
+    @Test("accepts the messages of peers while the index is full")
+    mutating func replication() throws {
+        try create("large", owner: "eve")
+        try publish(to: "large")
+        var (peer, received) = (Self.sequencer(node: 2), [Sequenced]())
+        peer.indexShortage = .everybody
+        let admissions = batch.map { peer.admit($0.record, at: wall, into: &received) }
+        #expect(admissions == [.taken, .taken])
+    }
+}
