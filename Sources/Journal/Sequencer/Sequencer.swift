@@ -21,6 +21,7 @@ package struct Sequencer: Sendable {
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
+    private var deletedNames: DeletedNameQuota?
     /// For each topic, the stamp of the last change that this process has restated. At most one per existing topic.
     private var restated: [TopicName: Stamp] = [:]
     /// The topics to which this node's clients cannot add messages. The records of peers are still accepted.
@@ -36,6 +37,7 @@ package struct Sequencer: Sendable {
         recent = MessageIDCache(settings: settings)
         clockOffsets = ClockOffsets(own: start.origin)
         rows = RowHeads(start.rows, limit: settings.rows)
+        deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
                 message.key,
@@ -213,7 +215,12 @@ package struct Sequencer: Sendable {
         into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard registry.topic(name) == nil else { return .failure(.topicExists) }
-        if isShortOfMemory, source == nil, !name.isTopLevelSystem { return .failure(.shortOfMemory) }
+        if source == nil, !name.isTopLevelSystem {
+            if isShortOfMemory { return .failure(.shortOfMemory) }
+            if deletedNames?.allows(name, for: owner, in: registry, at: wall) == false {
+                return .failure(.tooManyDeletions)
+            }
+        }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
             // Repeat the deletion of the source's earlier generations. A peer that still has one of them would let its
@@ -324,7 +331,10 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         let time = clock.next(at: wall)
         let transition = registry.merge(change, stamp: Stamp(time: time, origin: origin))
-        if let transition { forgetEnded(transition) }
+        if let transition {
+            forgetEnded(transition)
+            deletedNames?.charge(for: transition, in: registry, at: wall)
+        }
         append(.topic(change), slot: .system, durability: .disk, time: time, transition: transition, into: &batch)
         if let topic = registry.topic(change.name) { return .success(topic) }
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
@@ -472,7 +482,10 @@ package struct Sequencer: Sendable {
                     replacedReaders: row?.replaced))
         case .topic(let change):
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
-            if let transition { forgetEnded(transition) }
+            if let transition {
+                forgetEnded(transition)
+                deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
+            }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
         case .member(let member):
             registry.merge(member, stamp: stamp)

@@ -20,6 +20,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case shortOfMemory
     /// The log's index has no memory for another message of this topic.
     case indexFull
+    /// The owner has deleted so many topics that it may not use a new name at present.
+    case tooManyDeletions
 }
 
 /// What happened to a peer's record.

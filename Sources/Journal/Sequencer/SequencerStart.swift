@@ -87,6 +87,9 @@ package struct SequencerSettings: Sendable {
     /// add up to 5% of the limit, and all users together up to 25%. With the default of 1,000,000 rows, that is 250,000
     /// extra rows in total, and 50,000 per user.
     package var rows = 1_000_000
+    /// The memory for the names of deleted topics, in bytes; nil means no limit. When it is full, owners who delete
+    /// many topics cannot create topics with new names for a while.
+    package var deletedNameBytes: Int?
 
     package init() {}
 }

@@ -1,10 +1,11 @@
 import Broker
 import Journal
 
-/// Derives the limits on stored data from a node's memory. This data must never fill the memory,
-/// because the node cannot free them by closing connections.
+/// Derives the limits on stored data from a node's memory. This data must never fill the memory, because the node
+/// cannot free it by closing connections.
 ///
-/// Topics may use a third of the memory, the log's index a quarter, rows an eighth, and message ids an eighth.
+/// Topics may use a third of the memory, the log's index a quarter, rows an eighth, message ids an eighth, and the
+/// names of deleted topics 1/32. Even if all shares are full, about an eighth is left for connections.
 package struct MemoryShares {
     /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
     private static let topicBytes = 1_200
@@ -25,6 +26,8 @@ package struct MemoryShares {
     package let messageIDs: Int
     /// The normal limit on the memory of the log's index, in bytes: ``LogThread/Settings/indexBytes``.
     package let indexBytes: Int
+    /// The memory for the names of deleted topics: ``SequencerSettings/deletedNameBytes``.
+    package let deletedNameBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -36,6 +39,8 @@ package struct MemoryShares {
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
         // Users with few messages may exceed the normal limit by a quarter.
         indexBytes = bytes / 5
+        // The names need 4 MB before the cluster purges them by itself.
+        deletedNameBytes = max(bytes / 32, 4 << 20)
     }
 }
 

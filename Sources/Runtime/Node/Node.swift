@@ -319,7 +319,7 @@ extension EngineSettings {
             replicas: configuration.replicas)
         versions = configuration.wireVersions
         if let shares = configuration.memoryShares {
-            sequencer.rows = shares.rows
+            (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
             logThread.indexBytes = shares.indexBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
         }

@@ -304,6 +304,10 @@ extension Refusal {
                 "this node has reached its limit of \(limit) table rows (large rows count as several): "
                     + "delete unused tables"
                     + (limit < SequencerSettings().rows ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
+        case .tooManyDeletions:
+            self = .unavailable(
+                "the owner of topic \"\(topic)\" has deleted too many topics: reuse the name of a deleted topic, "
+                    + "try again later, or give the nodes more memory (limits.memory-bytes)")
         case .indexFull:
             self = .unavailable(
                 "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "

@@ -12,7 +12,10 @@ struct MemoryLimitTests {
 
     private static func sequencer(node: UInt64) -> Sequencer {
         let origin = Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: 10))
-        return Sequencer(start: SequencerStart(origin: origin))
+        var settings = SequencerSettings()
+        // Room for 100 names that are not purged, and an allowance of 2 deletions a day.
+        settings.deletedNameBytes = 40_000
+        return Sequencer(start: SequencerStart(origin: origin), settings: settings)
     }
 
     @discardableResult
@@ -64,5 +67,35 @@ struct MemoryLimitTests {
         peer.indexShortage = .everybody
         let admissions = batch.map { peer.admit($0.record, at: wall, into: &received) }
         #expect(admissions == [.taken, .taken])
+    }
+
+    private mutating func delete(_ name: String) throws {
+        _ = try sequencer.destroy(try TopicName(name), at: wall, into: &batch).get()
+    }
+
+    @Test("makes an owner who has deleted many topics wait for new names, on every node", arguments: [false, true])
+    mutating func deletedNames(isOnPeer: Bool) throws {
+        for number in 1...110 { try create("t\(number)", owner: "eve") }
+        for number in 1...110 { try delete("t\(number)") }
+        if isOnPeer {
+            sequencer = Self.sequencer(node: 2)
+            for record in batch.map(\.record) { _ = sequencer.admit(record, at: wall, into: &batch) }
+        }
+        let day = Duration.seconds(86_400)
+        let refusals = [
+            try create("new", owner: "eve"), try create("t1", owner: "eve"), try create("other", owner: "ada"),
+            try create("new", owner: "eve", after: day * 3), try create("new", owner: "eve", after: day * 5),
+        ]
+        #expect(refusals == [.tooManyDeletions, nil, nil, .tooManyDeletions, nil])
+    }
+
+    @Test("does not count the deletions of a name that is reused")
+    mutating func reusedName() throws {
+        for name in (1...100).map({ "t\($0)" }) + Array(repeating: "same", count: 10) {
+            try create(name, owner: "eve")
+            try delete(name)
+        }
+        let refusal = try create("new", owner: "eve")
+        #expect(refusal == nil)
     }
 }
