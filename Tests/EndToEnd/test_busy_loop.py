@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from cluster import Cluster
-from crowd import address, upgrade
+from crowd import address, connection, parsed, upgrade
 from live import LIMIT, live
 from wire import Wire, masked
 
@@ -93,3 +93,49 @@ def test_a_session_that_outlives_its_socket_counts_towards_the_address_behind_a_
                     while wire.recv(1 << 20):
                         pass
             assert node.metric("roost_connections") <= limit + 1  # the request for the metrics
+
+
+def test_a_cheap_request_overtakes_costly_upgrades(node):
+    costly = upgrade(node, "/live?" + "a&" * 7_900) + request("publish", topicName="order", message="costly")
+    with ExitStack() as stack:
+        senders = [stack.enter_context(connection(node)) for _ in range(SENDERS)]
+        bystander = stack.enter_context(closing(Wire(node)))
+        subscriber = stack.enter_context(live(node))
+        subscriber.ask("create-topic", topicName="order")
+        subscriber.ask("subscribe", topicName="order")
+        with stopped(node):
+            for wire in senders:
+                wire.sendall(costly)
+            bystander.say("publish", topicName="order", message="cheap")
+        assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+
+
+def answers_to_all_at_once(node, text, half_closes=False):
+    """Sends `text` on many connections at once. Returns what each of them receives until the node closes it."""
+    with ExitStack() as stack:
+        senders = [stack.enter_context(connection(node)) for _ in range(SENDERS // 4)]
+        with stopped(node):
+            for wire in senders:
+                wire.sendall(text)
+                if half_closes:
+                    wire.shutdown(socket.SHUT_WR)
+        return [stack.enter_context(wire.makefile("rb")).read() for wire in senders]
+
+
+@pytest.mark.parametrize("half_closes", [False, True])
+def test_postponed_http_requests_are_answered(node, half_closes):
+    node.call("POST", "/api/v1/topics", {"name": "order"})
+    chunks = "".join(f"1\r\n{letter}\r\n" for letter in json.dumps({"message": "x" * 5_000}))
+    fields = f"Host: {node.front}\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n"
+    if not half_closes:
+        fields += "Connection: close\r\n"
+    text = f"POST /api/v1/topics/order/messages HTTP/1.1\r\n{fields}\r\n{chunks}0\r\n\r\n"
+    assert {parsed(answer)[0] for answer in answers_to_all_at_once(node, text.encode(), half_closes)} == {201}
+
+
+def test_postponed_upgrades_are_refused_in_order(node):
+    health = f"GET /healthz HTTP/1.1\r\nHost: {node.front}\r\n".encode()
+    refused = upgrade(node, "/live", "Sec-WebSocket-Version: 8")
+    text = health + b"\r\n" + refused * 200 + health + b"Connection: close\r\n\r\n"
+    for answer in answers_to_all_at_once(node, text):
+        assert [int(part[:3]) for part in answer.split(b"HTTP/1.1 ")[1:]] == [200] + [426] * 200 + [200]

@@ -13,7 +13,7 @@ import WebSocket
 ///
 /// Input is decoded in short steps. If the loop has no time for the next step, the rest of the input is postponed, and
 /// the connection waits for its turn in the ``InputScheduler``.
-class DuplexConnection: ClientConnection {
+class DuplexConnection: ClientConnection, ScheduledInput {
     /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
     /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
     /// values.

@@ -12,6 +12,9 @@ import WebSocket
 ///
 /// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
 /// head plus the bytes of one socket read. Use it only on its event loop.
+///
+/// One read can contain thousands of chunks or upgrades. If the loop has no time for them, the input stays buffered,
+/// and the relay waits for its turn in the ``InputScheduler``.
 final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -33,11 +36,16 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var requests = 0
     private var responses = 0
     /// The bytes that were passed to the HTTP side since it last had no unanswered request.
-    private(set) var unansweredBytes = 0
+    private var unansweredBytes = 0
     /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
     private var isPaused = false
-    /// Whether the HTTP side has asked for more data while the relay was paused.
+    /// Whether the HTTP side has asked for more data while the relay was paused or was waiting for its turn.
     private var hasPendingRead = false
+    /// Whether the relay is in the queue of the ``InputScheduler``.
+    private var isScheduled = false
+    /// Whether all responses before the waiting upgrade or invalid request are written.
+    private var isDecisionDue = false
+    var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
@@ -45,6 +53,11 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// thousands of requests could start at once: when a client closes the connection, all of its unread input arrives,
     /// whether or not the relay asked for it.
     private static let pipelineLimit = 16
+    /// A step ends after more than this many bytes. After a client has closed its side, megabytes can be buffered.
+    private static let bytesAtOnce = TransientReceiveAllocator.most
+
+    /// The approximate memory of the requests that are not answered yet, in bytes.
+    var heldBytes: Int { unansweredBytes + held.readableBytes }
 
     private enum Stage {
         case relaying
@@ -105,7 +118,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
-        stopAcceptingRequests()
+        // Postponed requests count as earlier ones: `endTurn` stops after them.
+        if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
 
@@ -137,7 +151,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             // ended inside a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
-            relay()
+            advance()
         case .upgradeWaiting: held.writeBuffer(&bytes)
         case .refused, .finishing, .over: break
         }
@@ -148,16 +162,40 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context.fireChannelReadComplete()
     }
 
+    /// Processes the buffered input, now or in the relay's next turn.
+    private func advance() {
+        guard !isScheduled else { return }
+        guard held.readableBytes > InputScheduler.cheapHTTPBytes, let loop = front.confined else { return step() }
+        if !loop.input.runIfTimeIsLeft(step) { scheduleTurn() }
+    }
+
+    private func step() {
+        if exchange(&isDecisionDue, with: false) { decide() }
+        relay()
+    }
+
+    private func scheduleTurn() {
+        guard !isScheduled, let loop = front.confined else { return }
+        isScheduled = true
+        loop.input.enqueue(self, waitingBytes: held.readableBytes)
+    }
+
     /// Passes HTTP requests to the HTTP side. Stops at the first upgrade or invalid request.
     private func relay() {
         var ready = 0
+        let laterBytes = held.readableBytes - Self.bytesAtOnce
         while case .relaying = stage {
+            guard held.readableBytes - ready >= laterBytes else {
+                passToHTTP(ready)
+                return scheduleTurn()
+            }
             guard framing.isInsideRequest || requests - responses < Self.pipelineLimit else {
                 isPaused = true
                 return passToHTTP(ready)
             }
+            let limit = framing.isInsideRequest ? Self.bytesAtOnce : held.readableBytes
             let step = held.withUnsafeReadableBytes {
-                framing.next(UnsafeRawBufferPointer(rebasing: $0[ready...]))
+                framing.next(UnsafeRawBufferPointer(rebasing: $0[ready...].prefix(limit)))
             }
             switch step {
             case .pass(let count):
@@ -166,6 +204,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             case .head(let head, let count):
                 if let request = negotiator?.upgradeRequest(head) {
                     guard passEarlierRequests(&ready) else { return }
+                    guard !isInputClosed else { return stopAcceptingRequests() }
                     stage = .upgradeWaiting(request, count: count)
                     awaitEarlierResponses()
                 } else if let problem = framing.problem {
@@ -237,11 +276,19 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         switch stage {
         case .upgradeWaiting, .over: break
         case .refused, .finishing: context?.read()
-        case .relaying: if !hasPassedBytes, !isPaused { context?.read() }
+        case .relaying: if !hasPassedBytes, !isPaused, !isScheduled { context?.read() }
         }
         guard hasPassedBytes else { return }
         hasPassedBytes = false
         stream?.completeRead()
+    }
+
+    /// Like ``completeRead()``, but for input that had to wait. Also starts the read that waited with it.
+    private func resumeReading() {
+        completeRead()
+        guard hasPendingRead, !isPaused, !isScheduled else { return }
+        hasPendingRead = false
+        streamWantsToRead()
     }
 
     /// Sends `100 Continue` if the client is waiting for it before sending the body (RFC 9110 §10.1.1).
@@ -295,8 +342,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     private func continueAfterResponses() {
-        decide()
-        relay()
+        isDecisionDue = true
+        advance()
         completeRead()
     }
 
@@ -308,7 +355,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         guard case .upgradeWaiting(let request, let count) = stage, let context else { return }
         guard let negotiator else { return context.close(promise: nil) }
         held.moveReaderIndex(forwardBy: count)
-        switch negotiator.decide(request, keepsAlive: true) {
+        // If a connection's first request is refused, the connection closes, as it does in the `Sniffer`.
+        switch negotiator.decide(request, keepsAlive: requests > 0) {
         case .accept(let connection):
             switchToClient(connection, context)
         case .refuse(let response, let closing):
@@ -360,6 +408,16 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     }
 }
 
+extension HTTPRelay: ScheduledInput {
+    func takeTurn() {
+        isScheduled = false
+        step()
+        resumeReading()
+    }
+
+    func endTurn() { if isInputClosed, !isScheduled { stopAcceptingRequests() } }
+}
+
 extension HTTPRelay: HTTPStreamCarrier {
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.ioOnClosedChannel) ?? () }
@@ -372,7 +430,7 @@ extension HTTPRelay: HTTPStreamCarrier {
         // While an upgrade is waiting, stop reading: the bytes after the upgrade request are not HTTP.
         if case .upgradeWaiting = stage { return }
         // While the relay is paused, postpone the read until the requests in `held` have been passed on.
-        if isPaused { hasPendingRead = true } else { context?.read() }
+        if isPaused || isScheduled { hasPendingRead = true } else { context?.read() }
     }
 
     func streamCloses(_ mode: CloseMode, promise: EventLoopPromise<Void>?) {
@@ -389,11 +447,8 @@ extension HTTPRelay: HTTPStreamCarrier {
             isPaused = false
             // The HTTP side is in the middle of a write. Let the write return before passing on more requests.
             context?.eventLoop.assumeIsolated().execute {
-                self.relay()
-                self.completeRead()
-                guard self.hasPendingRead, !self.isPaused else { return }
-                self.hasPendingRead = false
-                self.streamWantsToRead()
+                self.advance()
+                self.resumeReading()
             }
         }
         guard isWaiting, responses == requests else { return }

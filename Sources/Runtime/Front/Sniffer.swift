@@ -130,10 +130,16 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
             let lines = loop.settings.headFieldLimit
             guard head.fields.count <= lines else { return refuseHead("\(lines) header lines") }
             guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }
-            switch negotiator.decide(request, keepsAlive: false) {
-            case .refuse(let response, _): end(with: response)
-            case .accept(let connection): hand(UnsafeRawBufferPointer(rebasing: input[consumed...]), to: connection())
+            func decide() {
+                switch negotiator.decide(request, keepsAlive: false) {
+                case .refuse(let response, _): end(with: response)
+                case .accept(let connection):
+                    hand(UnsafeRawBufferPointer(rebasing: input[consumed...]), to: connection())
+                }
             }
+            guard consumed > InputScheduler.cheapHTTPBytes else { return decide() }
+            // A large head can take milliseconds. The relay handles upgrades too, and it can wait for a turn.
+            if !loop.input.runIfTimeIsLeft(decide) { handToHTTP(input) }
         } catch {
             stopSniffing()
             if case .tooLarge = error { return refuseHead("\(limit) bytes") }

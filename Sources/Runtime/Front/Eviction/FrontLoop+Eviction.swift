@@ -49,7 +49,7 @@ extension FrontLoop {
         for channel in sessionlessChannels {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
             let unsent = (try? channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
-            let bytes = Self.idleBytes + (relay?.unansweredBytes ?? 0) + unsent + tlsBytes(of: channel)
+            let bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
             candidates.append(EvictionCandidate(target: .channel(channel), memory: memory))

@@ -1,12 +1,26 @@
 import Model
 import NIOCore
 
+/// A connection whose input can wait in the ``InputScheduler``.
+protocol ScheduledInput: AnyObject {
+    /// The time that the connection's turns have taken.
+    var usage: RecentUsage { get set }
+
+    /// Does one step of the postponed work.
+    func takeTurn()
+
+    /// Called after each turn, when ``usage`` includes that turn.
+    func endTurn()
+}
+
 /// Limits how long an event loop processes its clients' input before it does its other work. Confined to its loop.
 ///
 /// A connection normally processes its input at once. When the loop has spent ``immediateLimit`` on that in one
 /// iteration, the remaining connections keep their input and wait here. They then take turns in the order of an
 /// ``InputQueue``, and the loop pauses regularly for its sockets, timers and output.
 final class InputScheduler {
+    /// HTTP input up to this size is cheap, and never waits.
+    static let cheapHTTPBytes = 1_024
     /// How long one iteration of the loop may process input as it arrives.
     private static let immediateLimit = TimeAmount.milliseconds(20)
     /// How long the waiting connections may run between two pauses.
@@ -17,7 +31,7 @@ final class InputScheduler {
     private let eventLoop: any EventLoop
     private let pause: LoopPause
     /// Has at most one entry per connection.
-    private var queue = InputQueue<DuplexConnection>()
+    private var queue = InputQueue<any ScheduledInput>()
     private var isRoundDue = false
     /// The nanoseconds spent in ``runImmediately(_:)`` during this iteration of the loop.
     private var immediateTime: Int64 = 0
@@ -41,14 +55,23 @@ final class InputScheduler {
         return result
     }
 
+    /// Runs `work` and returns true, or returns false if this iteration of the loop has no time left.
+    func runIfTimeIsLeft(_ work: () -> Void) -> Bool {
+        let result = runImmediately {
+            work()
+            return 0
+        }
+        return result != nil
+    }
+
     private func countImmediate(_ time: Int64) {
         // NIO runs its tasks when it has served all ready sockets.
         if immediateTime == 0 { eventLoop.assumeIsolated().execute { self.immediateTime = 0 } }
         immediateTime += time
     }
 
-    /// Calls ``DuplexConnection/takeTurn()`` once, when it is the connection's turn.
-    func enqueue(_ connection: DuplexConnection, waitingBytes: Int) {
+    /// Calls ``ScheduledInput/takeTurn()`` once, when it is the connection's turn.
+    func enqueue(_ connection: any ScheduledInput, waitingBytes: Int) {
         queue.append(connection, cost: connection.usage.time(at: now) + Self.costPerByte * waitingBytes)
         scheduleRound()
     }
