@@ -209,6 +209,15 @@ def test_the_error_names_the_forbidden_part_of_a_query(guarded, sql, words):
     assert guarded.process.poll() is None
 
 
+def test_the_total_size_of_the_column_names_is_limited(guarded):
+    def repeat(name, count):
+        return ask(guarded, f'SELECT {", ".join("*" * count)} FROM (SELECT 1 AS "{name}") WHERE 0')
+
+    assert repeat("a" * 50_000, 20) == (["a" * 50_000] * 20, [])
+    for answer in (repeat("a" * 50_000, 21), repeat("\x01" * 50_000, 4)):
+        assert answer[0] == 400 and "the names of the columns" in answer[2]
+
+
 def test_deep_recursion_in_sqlite_does_not_crash_the_node(guarded):
     # If a row of VALUES has a window function, SQLite processes the rows recursively, and none of its limits applies.
     for rows in (["(1)"] * 16_000 + ["(sum(1) OVER ())"], ["(sum(1) OVER ())"] + ["(1)"] * 16_000):

@@ -57,6 +57,10 @@ final class QueryExecution {
                 memory.release(bytes)
             case .prepared(let shape):
                 guard self.shape == nil else { throw invalidMessage() }
+                let limit = ResultShape.nameByteLimit
+                guard shape.nameBytes <= limit else {
+                    throw .refusal(.queryWrong("the names of the columns are longer than the limit of \(limit) bytes"))
+                }
                 self.shape = shape
             case .report(let report):
                 guard report.readings.count == feeds.count else { throw invalidMessage() }

@@ -52,7 +52,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     /// The memory that is reserved for the large rows in `rows`, and for those in the chunk that was sent last.
     private var largeRowMemory = (collected: 0, sent: 0)
     /// The size of all column names as JSON. Some protocols repeat the names in every row.
-    private lazy var nameBytes = columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize }
+    private lazy var nameBytes = execution?.shape?.nameBytes ?? 0
     private var number = 0
     private let began = LinkClock.now()
     private var lastDelivery = LinkClock.now()
@@ -353,6 +353,14 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             self?.schedule()
         }
     }
+}
+
+extension ResultShape {
+    /// The maximum of ``nameBytes``: 1 MiB. Each `*` repeats names, so a short statement can have very long names.
+    static let nameByteLimit = 1 << 20
+
+    /// The size of all column names as JSON.
+    var nameBytes: Int { columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize } }
 }
 
 extension QueryValue {
