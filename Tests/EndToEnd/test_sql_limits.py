@@ -218,6 +218,12 @@ def test_the_total_size_of_the_column_names_is_limited(guarded):
         assert answer[0] == 400 and "the names of the columns" in answer[2]
 
 
+def test_a_text_that_looks_like_json_cannot_change_the_structure_of_a_result(guarded):
+    # SQLite reports the topic as the origin of this column, although the first row does not come from the topic.
+    sql = "WITH c(v) AS (VALUES ('{]],\"x\":[['), ((SELECT _value FROM payments))) SELECT v FROM c ORDER BY 1"
+    assert ['{]],"x":[['] in ask(guarded, sql)[1]
+
+
 def test_deep_recursion_in_sqlite_does_not_crash_the_node(guarded):
     # If a row of VALUES has a window function, SQLite processes the rows recursively, and none of its limits applies.
     for rows in (["(1)"] * 16_000 + ["(sum(1) OVER ())"], ["(sum(1) OVER ())"] + ["(1)"] * 16_000):

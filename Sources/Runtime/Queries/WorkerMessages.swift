@@ -1,10 +1,11 @@
 import Broker
+import JSON
 import Model
 
 // The messages between a node and a query's worker. Both run the same program file, so the format has no version.
 
 /// A message from a worker. The node does not trust it, because a query may have taken control of the worker.
-enum WorkerMessage {
+package enum WorkerMessage {
     /// The node answers with a ``MessageBatch``.
     case read(BatchRequest)
     /// Asks for more memory, in bytes. The node answers whether the query may use it.
@@ -26,14 +27,14 @@ struct WorkerAssignment {
 }
 
 /// What the node must know about a prepared statement.
-struct ResultShape {
+package struct ResultShape {
     let columns: [QueryColumn]
     /// Whether a live query can process new messages without reading the earlier ones again.
     let isIncremental: Bool
 }
 
 /// What a worker has done since its last report.
-struct WorkerReport {
+package struct WorkerReport {
     enum State {
         case running
         /// The statement has returned its last row. If the node answers, the worker executes the statement again.
@@ -64,7 +65,7 @@ struct RowAllowance {
 }
 
 /// Asks for the next messages of a topic.
-struct BatchRequest {
+package struct BatchRequest {
     /// The maximum value of `limit`, and of the count in ``Start/newest(_:)``.
     static let largestCount = 8_192
 
@@ -153,7 +154,7 @@ extension RowAllowance {
 // MARK: From the worker
 
 extension WorkerMessage {
-    var encoded: [UInt8] {
+    package var encoded: [UInt8] {
         var writer = ByteWriter()
         switch self {
         case .read(let request):
@@ -176,7 +177,7 @@ extension WorkerMessage {
     }
 
     /// - Parameter columns: the number of values in each row of the result.
-    init(decoding bytes: [UInt8], columns: Int) throws {
+    package init(decoding bytes: [UInt8], columns: Int) throws {
         var reader = ByteReader(bytes)
         switch try reader.u8() {
         case 0: self = .read(try BatchRequest.decode(from: &reader))
@@ -294,6 +295,9 @@ extension WorkerReport {
     fileprivate static func decode(from reader: inout ByteReader, columns: Int) throws -> WorkerReport {
         let rows = try reader.list(upTo: columns == 0 ? 0 : RowAllowance.largest.rows) { reader in
             let values = try (0..<columns).map { _ in try reader.value() }
+            for case .json(let bytes) in values where !QueryValue.isValidJSON(bytes) {
+                throw FormatError.invalid("JSON value")
+            }
             let origin = try reader.optional { reader in
                 QueryRow.Origin(
                     partition: Int64(try reader.ordinal()), offset: try reader.ordinal(),
@@ -318,6 +322,11 @@ extension WorkerReport {
 }
 
 // MARK: Fields
+
+extension QueryValue {
+    /// Whether bytes may become a `json` value. Such values are copied into responses and messages without escaping.
+    static func isValidJSON(_ bytes: [UInt8]) -> Bool { (try? JSONView(parsing: bytes, depthLimit: 512)) != nil }
+}
 
 extension ByteWriter {
     fileprivate mutating func flag(_ value: Bool) { u8(value ? 1 : 0) }

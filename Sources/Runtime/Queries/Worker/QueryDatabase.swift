@@ -1,7 +1,6 @@
 import Broker
 import CSQLite
 import Glibc
-import JSON
 import Model
 
 /// An in-memory SQLite database for one query. Its tables are topics. The query can read them and do nothing else.
@@ -239,7 +238,7 @@ final class QueryCursor {
             // JSON values are copied into responses and messages without escaping. But some of SQLite's functions can
             // mark invalid text as JSON.
             let json = Array(repaired.utf8)
-            return (try? JSONView(parsing: json, depthLimit: 512)) == nil ? .text(repaired) : .json(json)
+            return QueryValue.isValidJSON(json) ? .json(json) : .text(repaired)
         case SQLITE_BLOB:
             guard let bytes = sqlite3_column_blob(statement, column) else { return .blob([]) }
             let count = Int(sqlite3_column_bytes(statement, column))
