@@ -233,11 +233,17 @@ package struct Sequencer: Sendable {
                 forSource: source.generation, lowest: generation,
                 startsSpares: wireVersion >= WireVersions.spareGenerations)
         }
-        return write(
+        let created = write(
             .created(
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
+        // A peer may have missed the deletion of the previous topic. It would then confirm the creation, but keep
+        // publishing to the previous topic, for that topic's readers. So repeat the deletion. It comes after the
+        // creation, so that the peer never sees the name unused.
+        let ended = registry.ended(name)
+        if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
+        return created
     }
 
     /// Sequences new settings of a topic. A setting that is nil stays as it is.

@@ -170,6 +170,25 @@ struct StalePermissionTests {
         #expect(stale.sequencer.registry.topic(topic) == new)
     }
 
+    @Test("switches to a new topic, even if it has missed the deletion of the previous one", arguments: [false, true])
+    func missedDeletion(isPurged: Bool) throws {
+        var (creator, deleter, stale) = (Node(1), Node(2), Node(3))
+        if isPurged { deleter.sequencer.purge(at: deleter.wall, into: &deleter.batch) }
+        try deleter.create(topic)
+        stale.admit(deleter.ownRecords)
+        try deleter.destroy(topic)
+        creator.admit(deleter.ownRecords)
+        try creator.create(topic)
+        for record in creator.ownRecords {
+            stale.admit([record])
+            #expect(stale.sequencer.registry.topic(topic) != nil, "the name is never unused")
+        }
+        try stale.publish(to: topic)
+        #expect(stale.batch.last?.record.message?.generation == 2)
+        stale.admit(deleter.ownRecords)
+        #expect(stale.sequencer.registry == creator.sequencer.registry)
+    }
+
     @Test("learns that the source topic was deleted before it gets the dead letters of its successor")
     func replacedSource() throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
