@@ -53,6 +53,13 @@ package protocol Ledger: AnyObject {
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
+    /// Whether a loop of this node may need a long time for the changes to topics in its mailbox. A loop must apply all
+    /// of them before its next request, so clients should not add more.
+    var hasTopicChangeBacklog: Bool { get }
+
+    /// Reports how many wildcard subscriptions this loop has. A change to a topic may have to update all of them.
+    func setWildcardCount(_ count: Int)
+
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
 
@@ -113,6 +120,12 @@ extension Ledger {
 
     /// The default for ledgers with small mailboxes: always returns everything.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
+
+    /// The default for ledgers with one loop.
+    package var hasTopicChangeBacklog: Bool { false }
+
+    /// The default for ledgers with one loop.
+    package func setWildcardCount(_ count: Int) {}
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}

@@ -176,6 +176,8 @@ final class TestLedger: Ledger {
     /// Simulates changes that arrive just after the shard has read ``lastTopicChange``.
     var hidesTopicChanges = false
 
+    var hasTopicChangeBacklog = false
+
     var lastTopicChange: UInt64 {
         hidesTopicChanges ? 0 : records[taken...].last(where: { $0.transition != nil })?.sequence ?? 0
     }

@@ -21,6 +21,19 @@ struct TopicChangeBudgetTests {
         }
         #expect(processed(names.map { .createTopic(.init(name: $0)) }) == 3)
         #expect(processed(names.map { _ in .publish(.init(topic: names[0], payload: [49])) }) == 20)
+        #expect(bench.shard.needsPause)
+        #expect(processed([.ping, .destroyTopic(names[0])]) == 1)
+        #expect(processed([.publish(.init(topic: names[19], payload: [49]))]) == 0)
+        bench.shard.loopPaused()
         #expect(processed(names.map { .destroyTopic($0) }) == 3)
+        bench.shard.loopPaused()
+        #expect(bench.shard.wildcardCount == 10)
+
+        // The limit also holds for changes that arrive in separate batches, as those of HTTP calls do.
+        #expect(names.prefix(5).map { processed([.createTopic(.init(name: $0))]) } == [1, 1, 1, 0, 0])
+        bench.shard.loopPaused()
+
+        bench.ledger.hasTopicChangeBacklog = true
+        #expect(processed([.publish(.init(topic: names[0], payload: [49])), .destroyTopic(names[0])]) == 1)
     }
 }

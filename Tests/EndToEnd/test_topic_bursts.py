@@ -17,9 +17,10 @@ def request(method, **attributes):
 
 
 @pytest.mark.parametrize("ending", [b"", masked(0x88, b"")], ids=["stays", "closes"])
-def test_every_subscriber_gets_the_first_message_of_every_topic(monkeypatch, ending):
+@pytest.mark.parametrize("loops", ["1", "2"])
+def test_every_subscriber_gets_the_first_message_of_every_topic(monkeypatch, loops, ending):
     """The node postpones most of these requests, to serve other clients in between."""
-    monkeypatch.setenv("ROOST_LOOPS", "1")
+    monkeypatch.setenv("ROOST_LOOPS", loops)
     with Cluster(1) as cluster, ExitStack() as stack:
         *others, publisher = (stack.enter_context(closing(Wire(cluster[0]))) for _ in range(SUBSCRIBERS))
         for wire in others:

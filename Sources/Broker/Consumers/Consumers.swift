@@ -10,6 +10,8 @@ package struct Consumers {
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     private(set) var filterCount = 0
+    /// How many of these filters have a wildcard.
+    private(set) var wildcardCount = 0
     private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
@@ -48,6 +50,7 @@ package struct Consumers {
         ofFilters.edit(filter) { $0.append(consumer.id) }
         shapes.insert(filter, of: consumer.key)
         filterCount += 1
+        if filter.exact == nil { wildcardCount += 1 }
         countsOfFilters[filter, default: 0] += 1
     }
 
@@ -55,6 +58,7 @@ package struct Consumers {
         ofFilters.edit(filter) { $0.remove(consumer.id) }
         shapes.remove(filter, of: consumer.key)
         filterCount -= 1
+        if filter.exact == nil { wildcardCount -= 1 }
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 

@@ -11,8 +11,9 @@ extension Shard {
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
     ///
-    /// - Parameter mayStopEarly: whether to stop at ``ShardSettings/subscriptionUpdatesPerTurn``.
-    /// - Returns: the number of processed requests; at least one, if there are any.
+    /// - Parameter mayStopEarly: whether to stop at ``ShardSettings/subscriptionUpdatesPerTurn``, and before a request
+    ///   that may change a topic while a loop is busy with earlier changes. See also ``needsPause``.
+    /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
     @discardableResult
     package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, at now: Now,
@@ -25,7 +26,7 @@ extension Shard {
         var publishes = PublishBatch()
         var count = 0
         for (connection, request) in requests {
-            if mayStopEarly, subscriptionUpdates > settings.subscriptionUpdatesPerTurn { break }
+            if mayStopEarly, mustPostpone(request.command) { break }
             count += 1
             guard let sessionIndex = sessions.index(of: connection) else { continue }
             if sessions.chargeRequest(of: connection, &turn) { counters[.holds] += 1 }
@@ -38,7 +39,29 @@ extension Shard {
             }
         }
         sequence(&publishes, &turn)
+        updatesSincePause += subscriptionUpdates
         return count
+    }
+
+    /// Whether changes to topics must wait until the loop has served its sockets and has called ``loopPaused()``.
+    package var needsPause: Bool { updatesSincePause > settings.subscriptionUpdatesPerTurn }
+
+    /// Called when the loop has served its sockets.
+    package func loopPaused() { updatesSincePause = 0 }
+
+    private func mustPostpone(_ command: Command) -> Bool {
+        if subscriptionUpdates > settings.subscriptionUpdatesPerTurn { return true }
+        return (needsPause || ledger.hasTopicChangeBacklog) && mayChangeTopic(command)
+    }
+
+    /// Whether a command may create, change or delete a topic. Some topics are created on first use.
+    private func mayChangeTopic(_ command: Command) -> Bool {
+        switch command {
+        case .createTopic, .changeTopic, .destroyTopic: true
+        case .publish(let publish): topics.index(of: publish.topic) == nil
+        case .subscribe(let subscribe): subscribe.filters.compactMap(\.exact).contains { topics.index(of: $0) == nil }
+        default: false
+        }
     }
 
     private func perform(

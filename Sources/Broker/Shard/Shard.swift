@@ -27,6 +27,8 @@ package final class Shard {
     var topicWork: TopicWork
     /// The number of subscriptions that changes to topics have updated during the current batch of requests.
     var subscriptionUpdates = 0
+    /// The sum of `subscriptionUpdates` for the batches since ``loopPaused()``.
+    var updatesSincePause = 0
     var rowDeletions: RowDeletions
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
@@ -181,6 +183,9 @@ package final class Shard {
 
     /// How many subscriptions are live on this loop.
     package var subscriptionCount: Int { subscriptions.count + consumers.filterCount }
+
+    /// How many of these subscriptions have a wildcard.
+    package var wildcardCount: Int { subscriptions.wildcardCount + consumers.wildcardCount }
 
     /// How many connections are open.
     package var sessionCount: Int { sessions.count }

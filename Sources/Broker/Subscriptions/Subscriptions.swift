@@ -8,6 +8,8 @@ import Model
 package struct Subscriptions {
     /// The number of live subscriptions.
     package private(set) var count = 0
+    /// How many of them have a wildcard.
+    private(set) var wildcardCount = 0
     /// The connections that have subscribed to each wildcard, in the order of subscribing.
     private var wildcards = FilterTree<ConnectionList>()
     private(set) var quotas = WildcardQuotas()
@@ -69,12 +71,17 @@ package struct Subscriptions {
 
     private mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
         count += 1
-        if filter.exact == nil { wildcards.edit(filter) { $0.append(connection) } }
+        guard filter.exact == nil else { return }
+        wildcardCount += 1
+        wildcards.edit(filter) { $0.append(connection) }
     }
 
     private mutating func remove(_ filter: TopicFilter, of connection: ConnectionID) {
         count -= 1
-        if filter.exact == nil { wildcards.edit(filter) { $0.remove(connection) } }
+        if filter.exact == nil {
+            wildcardCount -= 1
+            wildcards.edit(filter) { $0.remove(connection) }
+        }
         if !waiting.isEmpty, let name = filter.exact { waiting[name].remove(connection) }
     }
 

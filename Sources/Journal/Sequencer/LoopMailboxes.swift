@@ -11,19 +11,38 @@ package struct LoopMailboxes: Sendable {
     /// most 256 records, so the loop can deliver them in one step.
     static let suspendedLimit = 128 << 10
 
+    /// A loop may always have fewer changes to topics queued than this, however many wildcards it has.
+    private static let topicChangeAllowance = 4
+    /// How many subscriptions the changes in a loop's mailbox may have to update. That takes about 20 ms, and a
+    /// loop may empty its mailbox several times before it answers a request.
+    private static let subscriptionUpdateLimit = 8_192
+
     private var boxes: [Box]
+    /// The number of wildcard subscriptions on each loop.
+    private var wildcardCounts: [Int]
 
     private struct Box {
         var records: [Sequenced] = []
         /// How many of the records were already taken.
         var start = 0
         var bytes = 0
+        var topicChanges = 0
         var areWakeupsSuspended = false
     }
 
     package init(loops: Int) {
         boxes = Array(repeating: Box(), count: loops)
+        wildcardCounts = Array(repeating: 0, count: loops)
     }
+
+    /// Whether a loop may need a long time for the changes to topics in its mailbox. Any wildcard may match any change.
+    package var hasTopicChangeBacklog: Bool {
+        zip(boxes, wildcardCounts).contains { box, wildcards in
+            box.topicChanges >= Self.topicChangeAllowance && wildcards > Self.subscriptionUpdateLimit / box.topicChanges
+        }
+    }
+
+    package mutating func setWildcardCount(_ count: Int, of loop: Int) { wildcardCounts[loop] = count }
 
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
@@ -34,6 +53,7 @@ package struct LoopMailboxes: Sendable {
     package mutating func append(_ batch: [Sequenced], from caller: Int? = nil) -> [Int] {
         guard !batch.isEmpty else { return [] }
         let cost = Self.cost(of: batch)
+        let topicChanges = Self.topicChanges(in: batch)
         var woken: [Int] = []
         let canWait = boxes.contains { $0.areWakeupsSuspended } && batch.allSatisfy { Self.canWait($0.record) }
         for loop in boxes.indices {
@@ -50,6 +70,7 @@ package struct LoopMailboxes: Sendable {
                 boxes[loop].records.append(contentsOf: batch)
             }
             boxes[loop].bytes += cost
+            boxes[loop].topicChanges += topicChanges
         }
         return woken
     }
@@ -77,12 +98,15 @@ package struct LoopMailboxes: Sendable {
         let batch = Array(boxes[loop].records[start..<start + count])
         boxes[loop].start = start + count
         boxes[loop].bytes -= Self.cost(of: batch)
+        if boxes[loop].topicChanges > 0 { boxes[loop].topicChanges -= Self.topicChanges(in: batch) }
         if boxes[loop].start * 2 > total {
             boxes[loop].records.removeFirst(boxes[loop].start)
             boxes[loop].start = 0
         }
         return (batch, true)
     }
+
+    private static func topicChanges(in batch: [Sequenced]) -> Int { batch.count { $0.transition != nil } }
 
     private static func cost(of batch: [Sequenced]) -> Int {
         batch.reduce(0) { $0 + overhead + $1.record.payloadCount }

@@ -38,6 +38,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Requests that wait until the loop has served its other clients. This happens after a request has changed topics
     /// that have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
     private var postponedRequests = Deque<(connection: ConnectionID, request: Request)>()
+    /// Closes the connection after the postponed requests; nil unless the client's input has ended behind them.
+    private var postponedClose: (() -> Void)?
     /// The maximum number of postponed requests that are submitted together.
     private static let resumedAtOnce = 256
     /// The approximate memory of a postponed request without its content, in bytes.
@@ -51,7 +53,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var isReceiving = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
-    /// Whether the connection pauses because the client has sent many ``NoOpMessages``.
+    /// Whether the connection pauses because the client has sent many ``NoOpMessages``, or because its next request
+    /// must wait for earlier changes to topics.
     private var isResting = false
     private static let restTime = TimeAmount.milliseconds(2)
     /// The time that the connection's turns in the ``InputScheduler`` have taken.
@@ -111,7 +114,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Asks for a turn if postponed work can continue, or if the session must end.
     private func scheduleTurn() {
         guard !isScheduled, stage != .closed else { return }
-        guard hasPostponedRequests || (postponedInput == nil ? transport == nil : mayDecode) else { return }
+        guard hasPostponedRequests ? !isResting : (postponedInput == nil ? transport == nil : mayDecode) else { return }
         isScheduled = true
         loop.input.enqueue(self, waitingBytes: (postponedInput?.readableBytes ?? 0) + postponedContentBytes)
     }
@@ -139,12 +142,13 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func discardPostponedWork() {
         (postponedInput, postponedRequests, postponedContentBytes) = (nil, [], 0)
+        postponedClose = nil
         if transport == nil, stage != .closed { disconnected() }
     }
 
-    private func rest() {
+    private func rest(for time: TimeAmount) {
         isResting = true
-        loop.eventLoop.assumeIsolated().scheduleTask(in: Self.restTime) {
+        loop.eventLoop.assumeIsolated().scheduleTask(in: time) {
             self.isResting = false
             self.scheduleTurn()
         }
@@ -176,7 +180,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
         submit(&requests, mayPostpone: true)
         if hasPostponedRequests { postponedContentBytes = size }
-        if noOps.isTurnOver { rest() }
+        if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
     /// Submits the postponed requests and then `requests`. Call it before a step that must not overtake them.
@@ -185,11 +189,18 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         submit(&requests)
     }
 
+    /// Submits the client's last requests, and calls `close` when all of them are executed.
+    func submitLast(_ requests: inout [(connection: ConnectionID, request: Request)], then close: @escaping () -> Void)
+    {
+        submit(&requests, mayPostpone: true)
+        if hasPostponedRequests { postponedClose = close } else { close() }
+    }
+
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         if hasPostponedRequests { postponedRequests += requests } else { super.submitDialectRequests(requests) }
     }
 
-    private var hasPostponedRequests: Bool { !postponedRequests.isEmpty }
+    private var hasPostponedRequests: Bool { !postponedRequests.isEmpty || postponedClose != nil }
 
     private func submitPostponedRequests() {
         guard hasPostponedRequests else { return }
@@ -201,14 +212,19 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         let next = Array(postponedRequests.prefix(Self.resumedAtOnce))
         postponedRequests.removeFirst(next.count)
         execute(next, mayPostpone: true)
+        guard postponedRequests.isEmpty else { return }
         // A new queue releases the memory.
-        if !hasPostponedRequests { (postponedRequests, postponedContentBytes) = ([], 0) }
+        (postponedRequests, postponedContentBytes) = ([], 0)
+        postponedClose.take()?()
     }
 
     private func execute(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
-            loop.submit(requests, postponing: { postponedRequests.prepend(contentsOf: $0) })
+            loop.submit(requests) { remaining in
+                postponedRequests.prepend(contentsOf: remaining)
+                if remaining.count == requests.count { rest(for: FrontLoop.topicChangeRetry) }
+            }
         } else {
             loop.submit(requests)
         }

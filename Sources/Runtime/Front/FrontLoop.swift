@@ -67,6 +67,10 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
+    /// Whether the pause that ``Shard/needsPause`` asks for is already scheduled.
+    private var isShardPauseDue = false
+    /// The number of wildcard subscriptions that this loop last reported to the ledger.
+    private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
     /// Pages of messages that were read from the log and must still be passed to the broker. The queue stays short,
     /// because each session has only a few reads in progress.
@@ -246,7 +250,10 @@ package final class FrontLoop {
         deliver()
     }
 
-    /// Like ``submit(_:)``, but stops early if the requests change topics that have many subscriptions.
+    /// How long a request waits before it is submitted again, if a loop is busy with earlier changes to topics.
+    static let topicChangeRetry = TimeAmount.milliseconds(2)
+
+    /// Like ``submit(_:)``, but stops early if the requests change topics that have many subscriptions on any loop.
     ///
     /// - Parameter postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
@@ -255,6 +262,13 @@ package final class FrontLoop {
     ) {
         catchUpIfPolling()
         let count = shard.execute(requests, mayStopEarly: true, at: settings.clock(), into: &effects)
+        if shard.needsPause, !isShardPauseDue {
+            isShardPauseDue = true
+            pause.then {
+                self.isShardPauseDue = false
+                self.shard.loopPaused()
+            }
+        }
         if count < requests.count { postpone(requests[count...]) }
         deliver()
     }
@@ -556,6 +570,10 @@ package final class FrontLoop {
             }
         } while !effects.isEmpty
         isExecuting = false
+        if shard.wildcardCount != reportedWildcardCount {
+            reportedWildcardCount = shard.wildcardCount
+            ledger.setWildcardCount(reportedWildcardCount)
+        }
         if polling.isActive, shard.hasReceivers {
             // Emptying the mailbox turns the wakeups on again.
             polling.stop()

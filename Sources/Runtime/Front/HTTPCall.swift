@@ -162,6 +162,38 @@ extension Reply {
     }
 }
 
+/// The requests of a call that wait for earlier changes to topics. Confined to its loop.
+///
+/// They take their turn in the ``InputScheduler``, like those of a connection. With only a timer, the connections that
+/// wait there would use up the loop's budget for changes after every pause, and the call could wait forever.
+private final class PostponedCall: ScheduledInput {
+    var usage = RecentUsage()
+    private let connection: ConnectionID
+    private let loop: FrontLoop
+    private var requests: [(connection: ConnectionID, request: Request)] = []
+
+    init(_ connection: ConnectionID, on loop: FrontLoop) {
+        self.connection = connection
+        self.loop = loop
+    }
+
+    func postpone(_ rest: ArraySlice<(connection: ConnectionID, request: Request)>) {
+        requests = Array(rest)
+        loop.eventLoop.assumeIsolated().scheduleTask(in: FrontLoop.topicChangeRetry) {
+            self.loop.input.enqueue(self, waitingBytes: 0)
+        }
+    }
+
+    /// Submits the requests, unless the call has ended.
+    func takeTurn() {
+        guard !loop.isStopping, loop.owner(connection) != nil else { return }
+        let due = requests
+        loop.submit(due) { postpone($0) }
+    }
+
+    func endTurn() {}
+}
+
 extension FrontLoop {
     /// Runs commands in order on behalf of one principal. `answer` receives one reply for each.
     func perform(
@@ -175,7 +207,7 @@ extension FrontLoop {
         guard !commands.isEmpty else { return call.sendReplies() }
         guard !call.isAbandoned else { return call.end(because: HTTPCall.clientIsGone, at: settings.clock().wall) }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        submit(call.requests.map { (connection, $0) })
+        submit(call.requests.map { (connection, $0) }) { PostponedCall(connection, on: self).postpone($0) }
     }
 
     /// Runs a command that produces several replies. To get each reply after the first, call ``requestNextReply(_:)``.

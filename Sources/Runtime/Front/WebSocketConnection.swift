@@ -94,7 +94,7 @@ final class WebSocketConnection: DuplexConnection {
         // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need a lot of memory.
         var pongs: [UInt8] = []
         var pongCount = 0
-        for event in events {
+        decoding: for event in events {
             switch event {
             case .text(let text):
                 guard stage == .open else { continue }
@@ -142,8 +142,8 @@ final class WebSocketConnection: DuplexConnection {
                 loop.pingAnswered(connection, number)
             case .close(let code, _):
                 writePongs(&pongs, &pongCount)
-                submitAll(&requests)
-                peerClosed(code)
+                submitLast(&requests) { [unowned self] in peerClosed(code) }
+                break decoding
             }
         }
         writePongs(&pongs, &pongCount)

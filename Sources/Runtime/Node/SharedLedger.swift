@@ -35,6 +35,8 @@ package final class SharedLedger: Sendable {
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
     /// See ``Ledger/lastTopicChange``. Loops read it for every input, so reading it takes no lock.
     let lastTopicChange = Atomic<UInt64>(0)
+    /// False if no loop has a backlog of changes to topics. Loops ask for every request, and this saves them the lock.
+    private let mayHaveTopicChangeBacklog = Atomic(false)
 
     private struct State {
         var sequencer: Sequencer
@@ -99,6 +101,7 @@ package final class SharedLedger: Sendable {
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
             if let change = batch.last(where: { $0.transition != nil }) {
+                mayHaveTopicChangeBacklog.store(true, ordering: .relaxed)
                 lastTopicChange.store(change.sequence, ordering: .releasing)
             }
             let woken = state.mailboxes.append(batch, from: loop)
@@ -147,6 +150,20 @@ package final class SharedLedger: Sendable {
                 location: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
                 topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence)
         }
+    }
+
+    /// See ``Ledger/hasTopicChangeBacklog``.
+    var hasTopicChangeBacklog: Bool {
+        guard mayHaveTopicChangeBacklog.load(ordering: .relaxed) else { return false }
+        return state.withLock { state in
+            let hasBacklog = state.mailboxes.hasTopicChangeBacklog
+            mayHaveTopicChangeBacklog.store(hasBacklog, ordering: .relaxed)
+            return hasBacklog
+        }
+    }
+
+    func setWildcardCount(_ count: Int, of loop: Int) {
+        state.withLock { $0.mailboxes.setWildcardCount(count, of: loop) }
     }
 
     func suspendWakeups(of loop: Int) { state.withLock { $0.mailboxes.suspendWakeups(of: loop) } }
@@ -256,6 +273,10 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
+
+    package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
+
+    package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }
 
     package func endTurn() {
         if mustWakeLog.exchange(false, ordering: .relaxed) { shared.wakeLog() }

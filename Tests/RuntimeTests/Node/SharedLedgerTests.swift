@@ -37,6 +37,36 @@ struct SharedLedgerTests {
         #expect(wakeups.withLock { $0 } == [false, true, false, false], "somebody waits for one of them")
     }
 
+    @Test("reports a backlog while many changes to topics wait for a loop with many wildcards")
+    func topicChangeBacklog() throws {
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let shared = SharedLedger(
+            sequencer: Sequencer(start: SequencerStart(origin: origin)), loops: 2, clock: { WallTime(milliseconds: 1) },
+            queues: WakeupRecorder { _ in })
+        let (fast, slow) = (LoopLedger(shared: shared, loop: 0), LoopLedger(shared: shared, loop: 1))
+        func create(_ numbers: Range<Int>) throws {
+            for number in numbers {
+                let creation = TopicCreation(
+                    name: try TopicName("rooms/\(number)"), kind: .stream, durability: .disk, owner: "", groups: [],
+                    settings: TopicSettings())
+                _ = try fast.createTopic(creation).get()
+            }
+        }
+        slow.setWildcardCount(512)
+        try create(0..<16)
+        #expect(!fast.hasTopicChangeBacklog)
+        try create(16..<18)
+        #expect(fast.hasTopicChangeBacklog)
+        _ = slow.drainMailbox(atMost: 1)
+        #expect(fast.hasTopicChangeBacklog)
+        _ = slow.drainMailbox(atMost: 1)
+        #expect(!fast.hasTopicChangeBacklog)
+        _ = slow.drainMailbox()
+        slow.setWildcardCount(1_000_000)
+        try create(18..<21)
+        #expect(!fast.hasTopicChangeBacklog)
+    }
+
     @Test("refuses publishes while a loop is too far behind, and accepts them again afterwards")
     func behind() throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
