@@ -116,7 +116,13 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
-    /// Called when the socket has closed while work is postponed. Call ``disconnected()`` when that work is done.
+    /// Calls ``disconnected()`` and returns true, unless the loop must serve its other clients first.
+    func disconnectIfLoopHasTime() -> Bool {
+        disconnected()
+        return true
+    }
+
+    /// Called when the socket has closed but the session cannot end yet. Call ``disconnected()`` when it can.
     func finishPostponedWork() {}
 
     /// Records why the connection ends, for operators.
@@ -148,7 +154,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if let connection { loop.stopDirectSend(connection) }
         _ = outbound.takeAll()
         backlog = nil
-        guard hasPostponedWork else { return disconnected() }
+        if !hasPostponedWork, disconnectIfLoopHasTime() { return }
         // Behind a proxy, the client's address was counted only until the socket closed.
         permit = permit?.countingTowards(address)
         finishPostponedWork()

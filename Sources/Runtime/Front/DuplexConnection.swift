@@ -138,6 +138,16 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
+    /// Ending a session removes all its subscriptions, and many sockets can close at once. So this counts as input.
+    override func disconnectIfLoopHasTime() -> Bool {
+        guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
+        let result = loop.input.runImmediately {
+            disconnected()
+            return 0
+        }
+        return result != nil
+    }
+
     override func finishPostponedWork() { scheduleTurn() }
 
     override func discardPostponedWork() {
