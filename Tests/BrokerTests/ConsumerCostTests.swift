@@ -41,6 +41,20 @@ struct ConsumerCostTests {
         #expect(marked < plain * 3 / 2)
     }
 
+    @Test("does not grow with the combining marks in a topic, however the filter spells them")
+    func combiningMarksInTopic() {
+        let plain = String(repeating: "abcd", count: 50)
+        let sorted = String(repeating: "\u{316}", count: 50) + String(repeating: "\u{301}", count: 50)
+        let costs = [(plain, plain), (sorted, String(repeating: "\u{301}\u{316}", count: 50))].map { text, spelling in
+            let (name, wildcard) = (topic("a/\(text)"), filter("+/\(spelling)"))
+            let tree = FilterTree([wildcard])
+            #expect(wildcard.matches(name) && tree.hasMatch(for: name) && !wildcard.matches(topic("a/\(text)b")))
+            return InstructionCount.of { _ = (tree.hasMatch(for: name), wildcard.matches(name)) }
+        }
+        guard let cheap = costs[0], let marked = costs[1] else { return }
+        #expect(marked < cheap * 3)
+    }
+
     @Test("does not change which spellings of a name match")
     func spellings() {
         let tree = FilterTree((0..<40).map { filter("caf\u{E9}/\($0)/+") })

@@ -69,7 +69,7 @@ package struct FilterTree<Value> {
     private func hasMatch(for name: TopicName, where isWanted: (TopicFilter, Value) -> Bool) -> Bool {
         if let value = exact[name], isWanted(TopicFilter(name), value) { return true }
         guard wildcardCount > 0 else { return false }
-        return root.hasMatch(TopicLevel.all(in: name.text), isSystem: name.isSystem, at: 0, where: isWanted)
+        return root.hasMatch(name.hashedLevels, isSystem: name.isSystem, at: 0, where: isWanted)
     }
 
     /// A tree node. It groups the filters that start with the same levels.

@@ -14,12 +14,24 @@ struct TopicLevel: Hashable, Sendable {
     var isWildcard: Bool { self == .one || self == .rest }
 
     /// The levels of a valid name or filter.
-    static func all(in text: String) -> [TopicLevel] {
-        text.topicLevels.map { level in
-            switch level.utf8.first {
-            case UInt8(ascii: "+"): .one
-            case UInt8(ascii: "#"): .rest
-            default: TopicLevel(value: level.hashValue)
+    ///
+    /// - Parameter form: the normal form of `text`. Text that is already normalized is not normalized again.
+    static func all(in text: String, _ form: NormalForm) -> [TopicLevel] {
+        // Normalization never adds or removes a `/`, `+` or `#`.
+        guard form.isComposed else { return text.composedBytes.withUnsafeBufferPointer { all(inComposed: $0) } }
+        var text = text
+        return text.withUTF8 { all(inComposed: $0) }
+    }
+
+    private static func all(inComposed bytes: UnsafeBufferPointer<UInt8>) -> [TopicLevel] {
+        bytes.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map { level in
+            switch level.first {
+            case UInt8(ascii: "+"): return .one
+            case UInt8(ascii: "#"): return .rest
+            default:
+                var hasher = Hasher()
+                hasher.combine(bytes: UnsafeRawBufferPointer(UnsafeBufferPointer(rebasing: level)))
+                return TopicLevel(value: hasher.finalize())
             }
         }
     }

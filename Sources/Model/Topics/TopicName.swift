@@ -18,6 +18,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
         self.normalForm = normalForm ?? NormalForm(of: text)
     }
 
+    /// The name's levels, for comparing them with those of a filter.
+    var hashedLevels: [TopicLevel] { TopicLevel.all(in: text, normalForm) }
+
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
 
@@ -147,8 +150,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             hasWildcard = true
         }
         self.text = text
-        self.levels = hasWildcard ? TopicLevel.all(in: text) : []
-        normalForm = NormalForm(of: text)
+        let normalForm = NormalForm(of: text)
+        self.levels = hasWildcard ? TopicLevel.all(in: text, normalForm) : []
+        self.normalForm = normalForm
     }
 
     /// The topic name, if the filter has no wildcard.
@@ -187,7 +191,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
-        let areComposed = normalForm.isComposed && name.normalForm.isComposed
+        // Comparing the texts would normalize the filter again for every name.
+        if !normalForm.isComposed { return covers(name.hashedLevels, isSystem: name.isSystem) }
+        let areComposed = name.normalForm.isComposed
         var (filter, name) = (text, name.text)
         return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0, areComposed: areComposed) } }
     }
