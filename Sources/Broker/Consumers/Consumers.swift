@@ -12,6 +12,8 @@ package struct Consumers {
     private(set) var filterCount = 0
     /// How many of these filters have a wildcard.
     private(set) var wildcardCount = 0
+    /// The last result of ``receivers(ofMessageIn:)``; nil after the consumers or their filters have changed.
+    private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
     private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
@@ -28,6 +30,7 @@ package struct Consumers {
 
     mutating func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer
+        lastReceivers = nil
         if let client = consumer.client {
             ofConnections[client.connection] = consumer
         } else {
@@ -41,6 +44,7 @@ package struct Consumers {
     ///   it must open the dispatcher again.
     mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
+        lastReceivers = nil
         if let client = consumer.client { ofConnections[client.connection] = nil }
         groupMemory.remove(consumer.id)
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
@@ -48,6 +52,7 @@ package struct Consumers {
 
     mutating func add(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.append(consumer.id) }
+        lastReceivers = nil
         shapes.insert(filter, of: consumer.key)
         filterCount += 1
         if filter.exact == nil { wildcardCount += 1 }
@@ -56,6 +61,7 @@ package struct Consumers {
 
     mutating func remove(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.remove(consumer.id) }
+        lastReceivers = nil
         shapes.remove(filter, of: consumer.key)
         filterCount -= 1
         if filter.exact == nil { wildcardCount -= 1 }
@@ -77,6 +83,14 @@ package struct Consumers {
     /// How many connections of this loop receive a topic's messages, with or without a consumer.
     func subscriberCount(of name: TopicName, among topics: Topics) -> Int {
         (topics[name]?.followerCount ?? 0) + reading(name).count
+    }
+
+    /// Like ``reading(_:)``, but consecutive messages of one topic share one search.
+    mutating func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
+        if let lastReceivers, lastReceivers.topic == topic { return lastReceivers.consumers }
+        let found = reading(topic)
+        lastReceivers = (topic, found)
+        return found
     }
 
     /// The consumers that read a topic, without duplicates.

@@ -6,7 +6,7 @@ extension Shard {
     /// Offers the latest message of a topic to the consumers that read it.
     func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
         let (name, partition) = (message.topic, item.record.partition(of: message))
-        for consumer in consumers.reading(name) {
+        for consumer in consumers.receivers(ofMessageIn: name) {
             guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
             else { continue }
             let isReadable = mayRead(topic, consumer)
