@@ -12,6 +12,7 @@ import pytest
 from cluster import Cluster, alive, eventually
 from live import Gone, Refused, live
 from test_cluster import subscribe_when_known
+from test_sql import ask
 
 SOURCE = Path(__file__).resolve().parent / "faults/disk.c"
 
@@ -84,7 +85,8 @@ class Writer:
 
 
 def check_reads(node, topic, acked):
-    """Checks that the history and a new subscription contain all acknowledged messages."""
+    """Checks that the history, a query and a new subscription contain all acknowledged messages."""
+    assert set(acked) <= {number for (number,) in ask(node, f'SELECT _value FROM "{topic}"')[1]}
     with live(node) as client:
         assert set(acked) <= {each["data"] for each in client.history(topic)}
         subscribe_when_known(client, topic, since="beginning")

@@ -292,7 +292,7 @@ struct LogLoop: ~Copyable {
         for (read, reply) in surveys {
             if hasPostponedSurveys {
                 waiting.append((read, reply))
-            } else if let page = log.survey(read, at: now) {
+            } else if let page = log.survey(limitedToWritten(read), at: now) {
                 reply(page)
                 hasPostponedSurveys = clocks().monotonic >= deadline
             } else if log.failure != nil {
@@ -386,6 +386,12 @@ struct LogLoop: ~Copyable {
         case .row(let key, let through) where written < through: return read.with(.row(key, through: written))
         case .following, .resolve, .row, .history: return read
         }
+    }
+
+    private func limitedToWritten(_ read: SurveyRead) -> SurveyRead {
+        var read = read
+        if isStalled || hasFailed { read.through = min(read.through, log.appendedThrough) }
+        return read
     }
 
     private mutating func notifyDurable() {

@@ -15,7 +15,7 @@ final class TopicFeed {
     private let source: QuerySource
     private let guardian: QueryGuard
     /// The range of messages that the query sees. It starts after the cursor `base`, and ends at the local sequence
-    /// number `through`. Neither value changes while the statement is being executed.
+    /// number `through`. The range does not grow while the statement is being executed.
     private var base = Cursor()
     private var through: UInt64
     /// The cursor up to which a live query has read.
@@ -130,6 +130,9 @@ final class TopicFeed {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
+        // While the disk rejects writes, the log leaves out the records that it has not written. Keep that limit for
+        // this execution. Otherwise `finishPass` could skip messages that the query has not seen.
+        if page.through < through { self.through = min(self.through, page.through) }
         // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
         // reveal their number, so report 0.
         guardian.figures.sources[number].total = hidesRows(page) ? 0 : UInt64(page.total)

@@ -9,7 +9,7 @@ package struct SurveyRead: Sendable {
     package let cursor: Cursor
     /// The survey returns only messages up to this local sequence number. The log replies only after it has appended
     /// all of them.
-    package let through: UInt64
+    package var through: UInt64
     /// The survey returns only messages with a time between `from` and `until`.
     package let from: WallTime?
     package let until: WallTime?
@@ -42,6 +42,8 @@ package struct SurveyPage: Sendable {
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor
+    /// The survey has considered the messages up to this local sequence number.
+    package let through: UInt64
     package var isAtEnd = false
     /// The total number of messages in the topic.
     package var total = 0
@@ -49,8 +51,9 @@ package struct SurveyPage: Sendable {
     package var isRestricted = false
 
     /// Creates an empty page.
-    package init(cursor: Cursor) {
+    package init(cursor: Cursor, through: UInt64) {
         self.cursor = cursor
+        self.through = through
     }
 }
 
@@ -73,7 +76,7 @@ extension Log {
         guard appendedThrough >= read.through else { return nil }
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         enforceRetention(on: key, at: now)
-        var page = SurveyPage(cursor: read.cursor)
+        var page = SurveyPage(cursor: read.cursor, through: read.through)
         guard let topic = topics[key] else {
             page.isAtEnd = true
             return page
