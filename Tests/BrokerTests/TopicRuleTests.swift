@@ -119,6 +119,24 @@ struct TopicRuleTests {
         }
     }
 
+    @Test("gives the creator's user groups only to the creator's own topics", arguments: [false, true])
+    func groups(onUse: Bool) {
+        let bench = bench { ($0.owner, $0.isCreatedOnUse) = ("keeper", true) }
+        let creators = [
+            Principal(user: "mal", groups: ["friends"], roles: ["user"]),
+            Principal(user: "keeper", groups: ["staff"], roles: ["user"]),
+            Principal(user: "$app/1", groups: ["$app"], roles: ["user"]),
+            Principal(user: "root", groups: ["team"], roles: ["admin"]),
+        ]
+        let groups = creators.enumerated().map { index, creator in
+            let name = "rooms/\(index)"
+            let client = bench.open(UInt32(index), creator)
+            bench.send(onUse ? say(name) : .createTopic(.init(name: topic(name))), from: client)
+            return bench.ledger.registry.topic(topic(name))?.groups
+        }
+        #expect(groups == [[], ["staff"], ["$app"], onUse ? [] : ["team"]])
+    }
+
     @Test("keeps others from creating a topic that only its owner may use")
     func closed() {
         let bench = bench { ($0.owner, $0.permission) = ("keeper", .ownerOnly) }

@@ -102,7 +102,8 @@ package struct AccessPolicy: Equatable, Sendable {
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
-            name: name, kind: .stream, durability: rule.durability, owner: owner, groups: principal.groups,
+            name: name, kind: .stream, durability: rule.durability, owner: owner,
+            groups: principal.groups(forTopicOf: owner),
             settings: TopicSettings(permission: permission)
         ).preview
     }
@@ -276,6 +277,15 @@ package struct AccessPolicy: Equatable, Sendable {
 }
 
 extension Principal {
+    /// The groups of a topic that this principal creates for `owner`.
+    ///
+    /// Another user's topic does not get the creator's user groups. Its owner cannot see the groups, and could give
+    /// rights to strangers by mistake. A group whose name starts with `$` is kept, because an application such as
+    /// Pusher reaches its channels through such a group.
+    func groups(forTopicOf owner: String) -> [String] {
+        owner == user ? groups : groups.filter { $0.utf8.first == UInt8(ascii: "$") }
+    }
+
     /// Whether the token's `topics` claim allows the action. True if the token has no such claim.
     func isWithinClaim(_ action: AccessAction, _ name: TopicName) -> Bool {
         guard let claim = narrowing else { return true }

@@ -11,9 +11,12 @@ extension Shard {
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = access.reservation(of: create.name, for: session.principal)
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
+        let groups =
+            access.isAdmin(session.principal)
+            ? session.principal.groups : session.principal.groups(forTopicOf: defaultOwner)
         let creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
-            groups: reservation.map { [$0.owner] } ?? session.principal.groups,
+            groups: reservation.map { [$0.owner] } ?? groups,
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
@@ -53,7 +56,7 @@ extension Shard {
         if retention == nil, settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk,
-            owner: owner, groups: reservation.map { [$0.owner] } ?? principal.groups,
+            owner: owner, groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
             settings: TopicSettings(
                 retention: retention ?? settings.defaultRetention,
                 permission: rule?.permission ?? defaults?.permission ?? defaultPermission(under: reservation)))
