@@ -58,6 +58,9 @@ data: /var/lib/roost
 #anonymous: user
 # The role of tokens that contain no role.
 #token-role: user
+# The values that every token must have in its claims `aud` and `iss` (examples). Default: they are not checked.
+#token-audience: roost
+#token-issuer: https://login.example
 # For Centrifugo's clients: its configuration file (example), and when a publish is answered.
 #centrifugo: {config: /etc/roost/centrifugo.json, ack: replicated}
 # The roles (example): which actions each role allows, and on which topics.

@@ -1,6 +1,5 @@
 import Broker
 import Dialects
-import JSON
 import Model
 
 /// Verifies the tokens of Centrifugo's clients.
@@ -25,13 +24,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }
         let rules = isForSubscription ? configuration.subscriptionTokens : configuration.connectionTokens
-        let claims = try (rules.keys.isEmpty ? node.verifier : TokenVerifier(keys: rules.keys)).payload(of: token)
-        for case (let name, let expected?) in [("aud", rules.audience), ("iss", rules.issuer)] {
-            guard let claim = try? JSONView(parsing: claims)[name],
-                (claim.kind == .array ? claim.elements() : [claim]).contains(where: { $0.string == expected })
-            else { throw .authenticationFailed("the token's \"\(name)\" is not the configured one") }
-        }
-        return claims
+        let verifier = rules.keys.isEmpty ? node.verifier : TokenVerifier(keys: rules.keys)
+        return try verifier.expecting(rules.parties).payload(of: token)
     }
 
     func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal {

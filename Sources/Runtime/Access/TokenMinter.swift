@@ -12,11 +12,15 @@ package struct TokenRenewal: Sendable {
 /// Creates tokens that are signed with the node's secret.
 package struct TokenMinter: Sendable {
     private let key: TokenKey
+    private let parties: TokenParties
 
-    /// - Parameter key: a key with a shared secret.
-    package init(key: TokenKey) {
+    /// - Parameters:
+    ///   - key: a key with a shared secret.
+    ///   - parties: the audience and the issuer that the tokens name.
+    package init(key: TokenKey, parties: TokenParties = TokenParties()) {
         precondition(key.algorithm == .hs256, "signing requires a shared secret")
         self.key = key
+        self.parties = parties
     }
 
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second. If the principal has
@@ -29,6 +33,14 @@ package struct TokenMinter: Sendable {
         writer.beginObject()
         writer.key("sub")
         writer.string(principal.user)
+        if let audience = parties.audience {
+            writer.key("aud")
+            writer.string(audience)
+        }
+        if let issuer = parties.issuer {
+            writer.key("iss")
+            writer.string(issuer)
+        }
         writer.key("iat")
         writer.integer(wall.milliseconds / 1_000)
         if let expiry = principal.expiry {

@@ -13,9 +13,13 @@ package struct TokenVerifier: Sendable {
     private let keys: [TokenKey]
     /// The role that a token gets if it has no `roles` claim.
     let defaultRole: String
+    private let parties: TokenParties
 
-    package init(keys: [TokenKey], defaultRole: String = TokenVerifier.defaultRole) {
+    package init(
+        keys: [TokenKey], defaultRole: String = TokenVerifier.defaultRole, parties: TokenParties = TokenParties()
+    ) {
         self.keys = keys
+        self.parties = parties
         self.defaultRole = defaultRole
     }
 
@@ -24,6 +28,11 @@ package struct TokenVerifier: Sendable {
 
     /// Whether there are keys to verify tokens with.
     package var canVerify: Bool { !keys.isEmpty }
+
+    /// Returns a verifier with the same keys that expects the audience and the issuer in `other`, where they are set.
+    func expecting(_ other: TokenParties) -> TokenVerifier {
+        TokenVerifier(keys: keys, defaultRole: defaultRole, parties: other.completed(with: parties))
+    }
 
     /// Verifies a token at the time `wall`. If the token is refused, the error never quotes any part of it.
     package func verify(_ token: String, at wall: WallTime) -> Result<Principal, Refusal> {
@@ -52,7 +61,7 @@ package struct TokenVerifier: Sendable {
 
     private func claims(of token: String) throws(Refusal) -> TokenClaims { try TokenClaims(payload(of: token)) }
 
-    /// Verifies only a token's signature. Returns its claims as JSON.
+    /// Verifies only a token's signature, audience and issuer. Returns its claims as JSON.
     func payload(of token: String) throws(Refusal) -> [UInt8] {
         guard canVerify else { throw .authenticationFailed("this node has no key to verify tokens with") }
         guard token.utf8.count <= Self.maximumBytes else { throw .authenticationFailed("the token is too long") }
@@ -65,6 +74,7 @@ package struct TokenVerifier: Sendable {
         guard key.verifies(signature, of: Array(signed), using: algorithm) else {
             throw .authenticationFailed("the token's signature is not valid")
         }
+        try parties.check(claims)
         return claims
     }
 

@@ -18,8 +18,7 @@ package struct CentrifugoConfiguration: Sendable {
     struct TokenRules {
         /// The keys that verify tokens. If the list is empty, the node's own keys are used.
         var keys: [TokenKey] = []
-        var audience: String?
-        var issuer: String?
+        var parties = TokenParties()
     }
 
     package init() {}
@@ -106,7 +105,8 @@ package struct CentrifugoConfiguration: Sendable {
     private static func tokenRules(
         _ section: String, _ file: inout CentrifugoFile, _ allowsWeakSecrets: Bool
     ) throws(ConfigurationError) -> TokenRules {
-        var rules = TokenRules(audience: file.text("\(section).audience"), issuer: file.text("\(section).issuer"))
+        var rules = TokenRules()
+        rules.parties = TokenParties(audience: file.text("\(section).audience"), issuer: file.text("\(section).issuer"))
         if let secret = file.text("\(section).hmac_secret_key") {
             guard allowsWeakSecrets || secret.utf8.count >= TokenKey.minimumSecretBytes else {
                 throw file.invalid(

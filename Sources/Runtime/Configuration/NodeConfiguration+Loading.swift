@@ -45,13 +45,15 @@ extension Authentication {
         if let path = configuration.authSecretFile {
             let secret = try TokenKey.secret(file: path)
             keys.append(secret)
-            minter = TokenMinter(key: secret)
+            minter = TokenMinter(key: secret, parties: configuration.tokenParties)
         }
         for path in configuration.authKeyFiles { keys += try TokenKey.publicKeys(file: path) }
         var users = UserFile()
         if let path = configuration.usersFile { users = try UserFile(path: path) }
         return Authentication(
-            verifier: TokenVerifier(keys: keys, defaultRole: configuration.tokenRole), minter: minter, users: users,
+            verifier: TokenVerifier(
+                keys: keys, defaultRole: configuration.tokenRole, parties: configuration.tokenParties),
+            minter: minter, users: users,
             anonymousRole: configuration.anonymousRole, origins: configuration.origins,
             hosts: HostNames(configuration.hosts + configuration.ownHosts + configuration.origins),
             loginLifetime: configuration.loginLifetime)

@@ -49,6 +49,8 @@ package struct NodeConfiguration: Sendable {
     package var anonymousRole: String?
     /// The role for tokens that have no `roles` claim; default `user`.
     package var tokenRole: String
+    /// The audience and the issuer that tokens must name.
+    package var tokenParties: TokenParties
     /// The origins of the web pages that may authenticate with the cookie, or send requests without a token.
     package var origins: [String]
     /// The host names that clients without a token may use to reach the node. IP addresses and this machine's own names
@@ -196,6 +198,7 @@ package struct NodeConfiguration: Sendable {
         access = AccessPolicy(roles: try Self.roles(layers), topicRules: try Self.topicRules(layers))
         anonymousRole = reader.text(.anonymous)
         tokenRole = reader.text(.tokenRole) ?? TokenVerifier.defaultRole
+        tokenParties = TokenParties(audience: reader.text(.tokenAudience), issuer: reader.text(.tokenIssuer))
         if anonymousRole == nil, isOpenToAll { anonymousRole = AccessPolicy.admin }
         pusherApps = try PusherAppReader.apps(in: layers)
         if pusherApps.isEmpty, isOpenToAll, anonymousRole == AccessPolicy.admin { pusherApps = [.development] }

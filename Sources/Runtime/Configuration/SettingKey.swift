@@ -29,6 +29,8 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case usersFile = "users-file"
     case anonymous
     case tokenRole = "token-role"
+    case tokenAudience = "token-audience"
+    case tokenIssuer = "token-issuer"
     case origins
     case hosts
     case cookie

@@ -20,7 +20,7 @@ struct Reload: Sendable {
     /// restart.
     static let reloadable: Set<SettingKey> = [
         .tlsCertificateFile, .tlsKeyFile, .tlsClientCAFile, .tlsClientAuth, .tlsMinVersion, .authSecretFile,
-        .authKeyFiles, .usersFile, .anonymous, .tokenRole, .origins, .hosts, .loginHours,
+        .authKeyFiles, .usersFile, .anonymous, .tokenRole, .tokenAudience, .tokenIssuer, .origins, .hosts, .loginHours,
     ]
 
     /// Reloads the configuration. It reads all files before it applies any change. If reading fails, it logs the error,

@@ -39,7 +39,7 @@ struct TokenCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        let secret: TokenKey
+        let minter: TokenMinter
         let known: [String]
         do {
             let values: [SettingKey: [String]] = authSecretFile.map { [.authSecretFile: [$0]] } ?? [:]
@@ -49,7 +49,7 @@ struct TokenCommand: AsyncParsableCommand {
             guard let path = configuration.authSecretFile else {
                 throw CommandFailure.configuration("auth-secret-file is missing: it is needed to sign the token")
             }
-            secret = try TokenKey.secret(file: path)
+            minter = TokenMinter(key: try TokenKey.secret(file: path), parties: configuration.tokenParties)
         } catch let error as ConfigurationError {
             throw CommandFailure.configuration("\(error)")
         } catch let error as AccessFileError {
@@ -64,7 +64,7 @@ struct TokenCommand: AsyncParsableCommand {
         let now = systemClock().wall
         let expiry = now + .seconds(lifetime)
         let principal = Principal(user: user, groups: group, roles: role, expiry: expiry)
-        let token = TokenMinter(key: secret).token(for: principal, at: now)
+        let token = minter.token(for: principal, at: now)
         writeLine(json ? #"{"token":"\#(token)","expires":\#(expiry.milliseconds / 1_000)}"# : token)
     }
 }

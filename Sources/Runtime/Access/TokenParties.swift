@@ -1,0 +1,45 @@
+import Broker
+import JSON
+
+/// The audience and the issuer that a token must name in its claims `aud` and `iss` (RFC 8725 §3.8 and §3.9).
+///
+/// An identity provider often signs the tokens of many applications with one key. Without these checks, a token for any
+/// of them is valid here too.
+package struct TokenParties: Equatable, Sendable {
+    /// The value that `aud` must have or list; nil if the claim is not checked.
+    let audience: String?
+    /// The value that `iss` must have; nil if the claim is not checked.
+    let issuer: String?
+
+    /// An empty text counts as nil, as in Centrifugo.
+    package init(audience: String? = nil, issuer: String? = nil) {
+        self.audience = audience == "" ? nil : audience
+        self.issuer = issuer == "" ? nil : issuer
+    }
+
+    /// Returns a copy that takes its missing values from `defaults`.
+    func completed(with defaults: TokenParties) -> TokenParties {
+        TokenParties(audience: audience ?? defaults.audience, issuer: issuer ?? defaults.issuer)
+    }
+
+    /// Refuses a token unless its claims, given as JSON, name the audience and the issuer.
+    func check(_ claims: [UInt8]) throws(Refusal) {
+        guard audience != nil || issuer != nil else { return }
+        guard let fields = try? JSONView(parsing: claims).fields(["aud", "iss"]) else {
+            throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
+        }
+        // RFC 7519 §4.1.3: only `aud` can be a list.
+        let audiences: [JSONView] = fields[0].map { $0.kind == .array ? $0.elements() : [$0] } ?? []
+        if let audience, !audiences.contains(where: { Self.isText($0, audience) }) {
+            throw .authenticationFailed("the token's \"aud\" is not the configured one")
+        }
+        if let issuer, !Self.isText(fields[1], issuer) {
+            throw .authenticationFailed("the token's \"iss\" is not the configured one")
+        }
+    }
+
+    /// Compares bytes, because RFC 7519 §7.3 does not treat two Unicode spellings as equal.
+    private static func isText(_ claim: JSONView?, _ expected: String) -> Bool {
+        claim?.string?.utf8.elementsEqual(expected.utf8) == true
+    }
+}
