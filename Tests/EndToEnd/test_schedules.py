@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 import time
 from contextlib import ExitStack
 
@@ -11,7 +12,7 @@ from cluster import Cluster, eventually
 from live import LIMIT, connect, live
 from schedule_log import write_removed_schedules
 from test_command_line import output_of, roost
-from tokens import auth_flags, token
+from tokens import auth_flags, login_flags, token
 
 
 class Dashboard:
@@ -392,3 +393,27 @@ def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it(tmp_
             else:
                 assert last["code"] == "TOPIC_NOT_FOUND"
                 assert successor.history("mine") == successor.history("$schedules") == []
+
+
+@pytest.mark.parametrize("remaining", [":user:", "::staff"], ids=["group", "role"])
+def test_a_schedule_loses_the_rights_that_the_users_file_takes_away(tmp_path, remaining):
+    flags, users = login_flags(tmp_path, "ann"), tmp_path / "users"
+    users.write_text(users.read_text().replace(":user:", ":user:staff"))
+    admin = token("root", ["admin"], groups=["staff"])
+    with Cluster(1, *flags, token=admin) as (node,), live(node, admin) as root:
+        root.create("internal", permission=127 << 7 | 127 << 14)
+        ann = token("ann", ["user"], groups=["staff"])
+        actions = {"publish": {"topic": "internal", "message": 1}, "query": {"sql": "SELECT count(*) FROM internal"}}
+        schedules = [{"name": name, "interval": 1_000, name: action} for name, action in actions.items()]
+
+        def last_codes():
+            page = node.call("GET", "/api/v1/topics/$schedules/messages")[1].get("data", {})
+            return {each["data"]["schedule_name"]: each["data"].get("code") for each in page.get("messages", [])}
+
+        assert [node.call("POST", "/api/v1/schedules", each, ann)[0] for each in schedules] == [201, 201]
+        eventually("both have run", lambda: last_codes() == {"publish": None, "query": None})
+        users.write_text(users.read_text().replace(":user:staff", remaining))
+        node.process.send_signal(signal.SIGHUP)
+        eventually("both fail", lambda: last_codes() == {"publish": "PERMISSION_DENIED", "query": "TABLE_NOT_FOUND"})
+        if "user" not in remaining:  # The creation of a schedule checks roles, but not permission masks.
+            assert [node.call("POST", "/api/v1/schedules", each, ann)[0] for each in schedules] == [403, 404]

@@ -79,6 +79,14 @@ def assert_healthy(node):
     eventually("all workers are gone", lambda: not children(node) and node.metric("roost_queries") == 0)
 
 
+def test_the_metrics_do_not_show_that_a_scheduled_query_is_running():
+    with one_node() as node:
+        schedule = {"name": "endless", "interval": 1_000, "query": {"sql": ENDLESS}}
+        assert node.call("POST", "/api/v1/schedules", schedule)[0] == 201
+        eventually("the query has a worker", lambda: children(node))
+        assert node.metric("roost_queries") == 0
+
+
 def test_a_node_has_workers_only_while_it_runs_queries():
     with one_node() as node:
         assert not children(node)

@@ -22,6 +22,8 @@ package struct Query: Sendable {
     /// Whether a live query with grouping, sorting or a limit runs again as new messages arrive. If false, such a query
     /// ends after its first result.
     package var repeatsAggregates = true
+    /// Whether a schedule runs the query.
+    package var isOfSchedule = false
     /// How often the query sends a chunk to report its progress, even without new rows. With nil, the default, the
     /// query sends no progress chunks.
     package var pulse: Duration?

@@ -1,3 +1,4 @@
+import Broker
 import Foundation
 import Model
 
@@ -60,6 +61,16 @@ package struct UserFile: Sendable {
     package mutating func set(_ user: User) {
         precondition(Self.isValid(name: user.name), "the user name is invalid")
         users[user.name] = user
+    }
+
+    /// Removes the roles and groups that the file does not give to the principal's user. Nothing is removed if the file
+    /// lists the user as an admin, or does not list the user.
+    func restricting(_ principal: Principal) -> Principal {
+        guard let user = users[principal.user], !user.roles.contains(AccessPolicy.admin) else { return principal }
+        return Principal(
+            user: principal.user, groups: principal.groups.filter(Set(user.groups).contains),
+            roles: principal.roles.filter(Set(user.roles).contains), narrowing: principal.narrowing,
+            expiry: principal.expiry)
     }
 
     /// Writes the users file atomically. An existing file keeps its owner and mode. If the file did not exist, it is

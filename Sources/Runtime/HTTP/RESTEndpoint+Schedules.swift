@@ -32,7 +32,7 @@ extension RESTEndpoint {
         let created = try await recording(
             AuditedAction(.createSchedule, on: schedule.id, schedule.name), request, context
         ) {
-            if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
+            if let refusal = await refusalToRun(schedule, as: principal, context) { throw refusal }
             return try await services.addSchedule(schedule).get()
         }
         return .success(.created) { $0.schedule(created, at: settings.clock().wall) }
@@ -54,7 +54,7 @@ extension RESTEndpoint {
             // Check the requester's rights as well as the owner's. Otherwise, an admin whose token is limited to
             // certain topics could reach other topics by changing another user's schedule.
             if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
-            if let refusal = await refusal(of: schedule, to: creator, context) { throw refusal }
+            if let refusal = await refusalToRun(schedule, as: creator, context) { throw refusal }
             return try await services.replaceSchedule(found.id, by: schedule).get()
         }
         return .success { $0.schedule(created, at: settings.clock().wall) }
@@ -77,6 +77,11 @@ extension RESTEndpoint {
             writer.bool(true)
             writer.endObject()
         }
+    }
+
+    /// Returns a refusal if a run of the schedule would lack a right. The users file limits the rights of each run.
+    private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
+        await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }
 
     /// Returns a refusal if the principal may not perform the schedule's action now; otherwise nil.

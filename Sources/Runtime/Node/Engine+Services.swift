@@ -172,7 +172,7 @@ extension Engine: NodeServices {
                 help: "1 while the node accepts messages; 0 while its disk cannot store them, or while it stops.",
                 ledger.trouble == nil && !isStopping.load(ordering: .relaxed) ? 1 : 0),
             Metric("roost_topics", .gauge, help: "Number of topics.", topics),
-            Metric("roost_queries", .gauge, help: "SQL queries that are running.", queries.count),
+            Metric("roost_queries", .gauge, help: "SQL queries that clients are running.", queries.countOfClients),
             Metric("roost_message_ids", .gauge, help: "Message ids remembered for deduplication.", recent),
             Metric(
                 "roost_message_id_window_seconds", .gauge,

@@ -33,6 +33,8 @@ package final class Engine: Sendable {
     let usage: ProcessUsage
     private let counting: Mutex<Task<Void, Never>?>
     let isStopping = Atomic<Bool>(false)
+    /// The current users file. It limits the rights that schedules run with.
+    let users = InUse(UserFile())
     private let runner = Mutex<ScheduleRunner?>(nil)
 
     /// Opens the data directory and the log, and starts the log thread, the control plane and the links to peers.

@@ -110,6 +110,7 @@ package enum Node {
         // From here on, a signal stops the node cleanly instead of ending the process at once. A clean stop makes the
         // next start faster.
         start.end()
+        engine.users.replace(authentication.users)
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
         var listeners: [FrontListener] = []
@@ -155,7 +156,7 @@ package enum Node {
 
         let reload = Reload(
             started: configuration, reread: reread, front: front, services: engine,
-            access: InUse(configuration.access), logger: logger)
+            access: InUse(configuration.access), users: engine.users, logger: logger)
         var outcome: Outcome?
         while outcome == nil {
             switch await events.next() {

@@ -14,6 +14,8 @@ struct Reload: Sendable {
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>
+    /// The users file that limits the rights of schedules.
+    let users: InUse<UserFile>
     let logger: Logger
 
     /// The settings that can be changed without a restart. Roles can also be changed this way. Any other change needs a
@@ -40,6 +42,7 @@ struct Reload: Sendable {
                 "the configuration was not reloaded; the previous one remains in use", metadata: ["reason": "\(error)"])
         }
         let before = front.setAuthentication(authentication)
+        users.replace(authentication.users)
         record(from: before.users, to: authentication.users)
         record(from: access.value, to: configuration.access)
         access.replace(configuration.access)

@@ -29,6 +29,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private let memory: QueryMemory
     private let control = Mutex(Control())
 
+    var isOfSchedule: Bool { task.query.isOfSchedule }
+
     private struct Control {
         var hasCredit = true
         var isScheduled = false

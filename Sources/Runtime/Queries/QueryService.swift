@@ -35,6 +35,10 @@ package final class QueryService: Sendable {
     /// The number of active queries.
     package var count: Int { state.withLock { $0.open.count } }
 
+    /// The number of active queries without those of schedules, for the public metrics. A schedule can outlive the
+    /// rights of its creator, who could then learn about the data from how long its query runs.
+    var countOfClients: Int { state.withLock { $0.open.values.count(where: { !$0.isOfSchedule }) } }
+
     func run(
         _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle {

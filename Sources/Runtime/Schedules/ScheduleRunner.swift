@@ -57,10 +57,19 @@ final class ScheduleRunner: Sendable {
         for firing in firings { bySchedule[firing.schedule.id, default: []].append(firing) }
         for (id, firings) in bySchedule {
             Task {
-                for firing in firings { await self.fire(firing) }
+                for firing in firings { await self.fire(self.withCurrentRights(firing)) }
                 self.scheduler.withLock { $0.finished(id) }
             }
         }
+    }
+
+    /// Removes the roles and groups that the schedule's creator has lost, as far as the users file shows this.
+    private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
+        let stored = firing.schedule
+        let schedule = Schedule(
+            id: stored.id, name: stored.name, timing: stored.timing, action: stored.action,
+            creator: engine.users.value.restricting(stored.creator), created: stored.created)
+        return Scheduler.Firing(schedule: schedule, due: firing.due)
     }
 
     private func fire(_ firing: Scheduler.Firing) async {
@@ -118,6 +127,7 @@ final class ScheduleRunner: Sendable {
     ) async -> Outcome {
         var outcome = Outcome()
         var query = Query(sql: sql)
+        query.isOfSchedule = true
         do {
             if !parameters.isEmpty { query.parameters = try QueryParameters(try JSONView(parsing: parameters)) }
         } catch {
