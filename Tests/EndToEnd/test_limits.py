@@ -171,6 +171,29 @@ def test_a_closed_connection_counts_until_its_request_has_finished():
         eventually("the address may connect again", lambda: upgrade_status() == 101)
 
 
+def test_a_request_through_a_proxy_counts_for_its_client_until_it_has_finished():
+    with Cluster(1, "--limits-connections-per-address", "1", "--trusted-proxies", "127.0.0.1") as (node,):
+
+        def start(client, length):
+            """Sends the head of a publish. The request runs until its body has arrived."""
+            wire = http.client.HTTPConnection(*address(node), timeout=LIMIT)
+            headers = {"Content-Type": "application/json", "Content-Length": length, "X-Forwarded-For": client}
+            wire.request("POST", "/api/v1/topics/t/messages", headers=headers)
+            return wire
+
+        def is_refused(client):
+            with closing(start(client, 0)) as wire:
+                return wire.getresponse().status == 503
+
+        def keeps_others_out():
+            # A probe can overtake the slow request, which is then the one that is refused. So each try has its own.
+            with closing(start("203.0.113.5", 100)):
+                return is_refused("203.0.113.5") and not is_refused("203.0.113.6")
+
+        eventually("a slow request uses up the limit of its client only", keeps_others_out)
+        eventually("the client may send requests again", lambda: not is_refused("203.0.113.5"))
+
+
 def test_concurrent_requests_never_get_metrics_from_before_they_arrived():
     with Cluster(1) as cluster, ThreadPoolExecutor(8) as pool:
 

@@ -58,13 +58,14 @@ package struct Front: Sendable {
         let gate = FrontGate()
         let drain = OperatorDrain(ports: ports)
         let collectors = StatusCollectors(fronts: ports, services: services, drain: drain)
+        let admission = AdmissionControl(settings: settings)
         let serving = HTTPServing(
             rest: RESTEndpoint(
                 fronts: byLoop, settings: settings, authentication: inUse, services: services,
                 logins: logins, gate: gate, drain: drain, collectors: collectors),
             operations: OperationsEndpoint(collectors: collectors, services: services, drain: drain),
             pages: PagesEndpoint(), settings: settings,
-            authentication: inUse, gate: gate, logger: logger)
+            authentication: inUse, gate: gate, admission: admission, logger: logger)
         let identity = services.identity
         let limits = SessionLimits(
             messageBytes: shardSettings.messageBytes, subscriptions: shardSettings.subscriptionsPerConnection)
@@ -80,7 +81,7 @@ package struct Front: Sendable {
         }
         let shared = FrontShared(
             conversation: conversation,
-            http: serving.takeover(), admission: AdmissionControl(settings: settings))
+            http: serving.takeover(), admission: admission)
         return Front(ports: ports, shared: shared, authentication: inUse, security: InUse(nil), gate: gate)
     }
 

@@ -1,3 +1,4 @@
+import Broker
 import HTTPTypes
 import Hummingbird
 import HummingbirdCore
@@ -13,6 +14,7 @@ struct HTTPServing: Sendable {
     let settings: FrontSettings
     let authentication: InUse<Authentication>
     let gate: FrontGate
+    let admission: AdmissionControl
     let logger: Logger
 
     /// Creates Hummingbird's HTTP/1 channel with all routes.
@@ -35,14 +37,27 @@ struct HTTPServing: Sendable {
         let http = HTTP1Channel(
             responder: { request, writer, channel in
                 let isOpen = gate.admitRequest()
+                var refusal: Refusal? = isOpen ? nil : .draining
+                var client: NetworkAddress?
+                do throws(Refusal) {
+                    client = try admission.beginRequest(
+                        from: NetworkAddress(channel.remoteAddress),
+                        forwardedFor: request.headers[values: .xForwardedFor])
+                } catch {
+                    refusal = error
+                }
                 defer {
+                    if let client { admission.endRequest(of: client) }
                     (channel as? HTTPStream)?.closeCall()
                     gate.end()
                 }
                 let source = ApplicationRequestContextSource(channel: channel, logger: logger)
-                var response =
-                    isOpen
-                    ? await respond(request, RoostContext(source: source), responder) : Response.refusal(.draining)
+                var response: Response
+                if let refusal {
+                    response = .refusal(refusal)
+                } else {
+                    response = await respond(request, RoostContext(source: source), responder)
+                }
                 addCommonHeaders(&response, to: request, isSecure: (channel as? HTTPStream)?.isSecure == true)
                 let isHead = request.method == .head
                 try await writer.write(response: response.head, body: isHead ? ResponseBody() : response.body)

@@ -5,7 +5,7 @@ import WebSocket
 
 /// Limits who may connect: connections per node, connections per address, and WebSocket upgrades per second.
 ///
-/// Shared by all loops. It is consulted once for each connection and once for each upgrade.
+/// Shared by all loops. It is consulted once for each connection, upgrade and HTTP request.
 final class AdmissionControl: Sendable {
     private let settings: FrontSettings
     private let counter = ConnectionCounter()
@@ -69,14 +69,37 @@ final class AdmissionControl: Sendable {
     /// Counts a proxied connection towards the per-address limit, using the client address that the proxy reported.
     /// Returns false if that address is already at its limit.
     private func admit(_ address: NetworkAddress?, _ limit: Int, _ transport: Transport) -> Bool {
-        guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return true }
-        let counted = address.subscriber
+        guard let counted = countedAddress(ofForwarded: address) else { return true }
         guard counter.enter(counted) <= limit else {
             counter.leave(counted)
             return false
         }
         transport.whenClosed { [counter] in counter.leave(counted) }
         return true
+    }
+
+    /// Counts an HTTP request from a trusted proxy as a connection of the client that the proxy reports. Otherwise, one
+    /// client could occupy all connections of the node with slow requests, and would not even have to stay connected.
+    ///
+    /// - Returns: the address to pass to ``endRequest(of:)`` when the request has finished; nil if it is not counted.
+    /// - Throws: a refusal if the client's address is at its limit.
+    func beginRequest(from peer: NetworkAddress?, forwardedFor lines: @autoclosure () -> [String]) throws(Refusal)
+        -> NetworkAddress?
+    {
+        guard let limit = settings.connectionsPerAddress, let peer, isProxy(peer),
+            let counted = countedAddress(ofForwarded: forwardedAddress(lines(), through: settings.trustedProxies))
+        else { return nil }
+        guard counter.enter(counted) > limit else { return counted }
+        counter.leave(counted)
+        throw .addressLimit
+    }
+
+    func endRequest(of address: NetworkAddress) { counter.leave(address) }
+
+    /// The address under which a proxy's client is counted; nil if the client's address is unknown or exempt.
+    private func countedAddress(ofForwarded address: NetworkAddress?) -> NetworkAddress? {
+        guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return nil }
+        return address.subscriber
     }
 
     private func isProxy(_ address: NetworkAddress) -> Bool {
