@@ -268,7 +268,7 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
-        if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
+        if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
         return write(known.name) { sequencer, now, batch in sequencer.replace(known, at: now, into: &batch) }
     }
 

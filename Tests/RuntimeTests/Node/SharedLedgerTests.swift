@@ -67,6 +67,22 @@ struct SharedLedgerTests {
         #expect(!fast.hasTopicChangeBacklog)
     }
 
+    @Test("empties a topic on a full disk, but not on a broken one", arguments: [true, false])
+    func replacement(isFull: Bool) throws {
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let shared = SharedLedger(
+            sequencer: Sequencer(start: SequencerStart(origin: origin)), loops: 1, clock: { WallTime(milliseconds: 1) },
+            queues: WakeupRecorder { _ in })
+        let ledger = LoopLedger(shared: shared, loop: 0)
+        let creation = TopicCreation(
+            name: try TopicName("news"), kind: .stream, durability: .disk, owner: "", groups: [],
+            settings: TopicSettings())
+        let topic = try ledger.createTopic(creation).get().definition
+        shared.setTrouble("the disk cannot be written", takesDeletions: isFull)
+        let successor = try? ledger.replaceTopic(topic).get().definition
+        #expect(successor?.generation == (isFull ? 2 : nil))
+    }
+
     @Test("refuses publishes while a loop is too far behind, and accepts them again afterwards")
     func behind() throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
