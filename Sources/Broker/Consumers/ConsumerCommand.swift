@@ -100,6 +100,20 @@ package struct ConsumerSubscription: Equatable, Sendable {
             self.filter = filter
             self.group = group
         }
+
+        /// Compares group names as bytes, as ``ConsumerKey`` does. Otherwise, one subscription could stand for two
+        /// groups.
+        package static func == (left: ID, right: ID) -> Bool {
+            left.filter == right.filter && left.group == right.group
+                && (left.group ?? "").utf8.elementsEqual((right.group ?? "").utf8)
+        }
+
+        package func hash(into hasher: inout Hasher) {
+            hasher.combine(filter)
+            // The hash of a `String` is the same for all spellings, so a client could make many ids collide.
+            var name = group ?? ""
+            name.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
+        }
     }
 
     package let id: ID

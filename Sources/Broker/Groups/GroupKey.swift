@@ -20,17 +20,19 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     }
 
     /// A 64-bit FNV-1a hash of `topic`, `acknowledges` and `name`. The hash is the same on all nodes.
+    ///
+    /// It covers the normalized names, because two Unicode spellings of a name make equal keys.
     var hash64: UInt64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
-        for byte in topic.text.utf8 { combine(byte) }
+        for byte in topic.composed.text.utf8 { combine(byte) }
         combine(acknowledges ? 1 : 0)
-        for byte in name.utf8 { combine(byte) }
+        for byte in name.composedBytes { combine(byte) }
         return hash
     }
 
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
-    func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
+    package func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
     /// The score of `node` in rendezvous hashing. When a node has stopped or restarted, a live node must dispatch its
     /// remaining messages to this group. The live node with the highest score does so. `origin` identifies the node

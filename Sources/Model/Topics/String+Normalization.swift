@@ -7,7 +7,7 @@ extension String {
     package var isComposed: Bool { utf8.allSatisfy { $0 < 0x80 } || composedBytes.elementsEqual(utf8) }
 
     /// The UTF-8 bytes of the text in Unicode Normalization Form C.
-    var composedBytes: [UInt8] {
+    package var composedBytes: [UInt8] {
         var composed: [UInt8] = []
         composed.reserveCapacity(utf8.count)
         _withNFCCodeUnits { composed.append($0) }
