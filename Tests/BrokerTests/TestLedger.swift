@@ -136,7 +136,8 @@ final class TestLedger: Ledger {
         if let retention { settings.retention = retention }
         if let permission { settings.permission = permission }
         let revision = registry.entries[name]!.revision + 1
-        return write(.changed(name, generation: topic.generation, revision: revision, settings: settings))
+        return write(
+            .changed(name, generation: topic.generation, revision: revision, settings: settings, owner: topic.owner))
     }
 
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {

@@ -80,14 +80,17 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["created vault"] && right.heard[second]?.last == "created vault")
     }
 
-    @Test("refuse a creation whose topic a later creator has opened or deleted", arguments: [true, false])
+    @Test(
+        "ignore the change of a later creator, and refuse a creation whose topic she has deleted",
+        arguments: [true, false])
     func laterCreatorActs(destroys: Bool) throws {
         right.wait(.seconds(1))
         left.send(create(.ownerOnly), from: alice)
         right.send(create(.standard), from: mallory)
         right.send(destroys ? .destroyTopic(vault) : change(to: sharedMask), from: mallory)
         try exchange()
-        #expect(replies(left) == [destroys ? conflict : Words.of(Reply.refused(.topicExists(vault)))])
+        #expect(replies(left) == [destroys ? conflict : "created vault"])
+        #expect(right.ledger.registry.topic(vault)?.settings.permission == (destroys ? nil : .ownerOnly))
     }
 
     @Test("refuse a creation that has lost, even if the client has changed the winner's topic since")

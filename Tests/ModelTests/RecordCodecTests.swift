@@ -26,7 +26,10 @@ struct RecordCodecTests {
                     groups: [text(&random), text(&random)],
                     settings: TopicSettings(
                         retention: Retention(messages: 5, bytes: nil, seconds: 7), permission: .ownerOnly)))
-        case 1: body = .topic(.changed(name, generation: 1, revision: random.next() >> 2, settings: TopicSettings()))
+        case 1:
+            let revision = random.next() >> 2
+            let owner = revision.isMultiple(of: 2) ? "ann" : nil
+            body = .topic(.changed(name, generation: 1, revision: revision, settings: TopicSettings(), owner: owner))
         case 2: body = .topic(.destroyed(name, generation: .max - 1))
         case 3: body = .member(MemberRecord(node: origin.node, name: text(&random)))
         case 4: body = .departure(DepartureRecord(node: origin.node, name: text(&random), user: text(&random)))
@@ -114,10 +117,19 @@ struct RecordCodecTests {
         var random = RandomSource(seed: 1)
         var bytes = Self.encoded(try Self.record(&random))
         bytes[0] = 9
-        #expect(throws: FormatError.unknownVersion(found: 9, known: 2)) {
+        #expect(throws: FormatError.unknownVersion(found: 9, known: 3)) {
             var reader = ByteReader(bytes)
             _ = try Record.decode(from: &reader)
         }
+    }
+
+    @Test("has a version that older builds refuse, if its change names an owner", arguments: [true, false])
+    func ownerInChange(hasOwner: Bool) throws {
+        let change = TopicChange.changed(
+            try TopicName("news"), generation: 1, revision: 1, settings: TopicSettings(), owner: hasOwner ? "ann" : nil)
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2))
+        let record = Record(origin: origin, slot: .system, position: 1, time: .zero, seen: 0, body: .topic(change))
+        #expect(Self.encoded(record).first == (hasOwner ? 3 : 1))
     }
 
     @Test("compares the names of headers as bytes")

@@ -17,10 +17,12 @@ struct RegistryTests {
             case 0: change = .destroyed(name, generation: generation)
             case 1:
                 change = .changed(
-                    name, generation: generation, revision: .random(in: 1...4, using: &random), settings: settings)
+                    name, generation: generation, revision: .random(in: 1...4, using: &random), settings: settings,
+                    owner: Bool.random(using: &random) ? nil : "owner-\(Int.random(in: 0..<3, using: &random))")
             default:
                 change = .created(
-                    name, generation: generation, kind: .stream, durability: .disk, owner: "owner-\(index)", groups: [],
+                    name, generation: generation, kind: .stream, durability: .disk, owner: "owner-\(index % 3)",
+                    groups: [],
                     settings: settings)
             }
             return (change, Stamp(time: time, origin: origin))

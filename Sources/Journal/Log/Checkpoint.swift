@@ -23,20 +23,26 @@ struct Checkpoint: Sendable {
 
     /// The highest version of the checkpoint format that this build reads.
     ///
-    /// Version 2 adds removed members, version 3 adds schedules, and version 4 adds the fingerprints (name hashes) of
-    /// deleted topics. The encoder writes the lowest version that can hold the content. As a result, an older build can
-    /// read the checkpoint, as long as the cluster does not use the newer features.
-    static let version: UInt8 = 4
+    /// Version 2 adds removed members, version 3 adds schedules, version 4 adds the fingerprints (name hashes) of
+    /// deleted topics, and version 5 adds the owners in changes to topics. The encoder writes the lowest version that
+    /// can hold the content. As a result, an older build can read the checkpoint, as long as the cluster does not use
+    /// the newer features.
+    static let version: UInt8 = 5
     private static let magic: [UInt8] = Array("ROOSTCHK".utf8)
 
     static func name(of sequence: UInt64) -> String { "checkpoint-\(hexadecimal(sequence, digits: 16)).roost" }
 
     static func isName(_ name: String) -> Bool { name.hasPrefix("checkpoint-") && name.hasSuffix(".roost") }
 
+    /// The lowest version that can hold the content.
+    private var lowestVersion: UInt8 {
+        if registry.entries.contains(where: \.hasOwnersInChanges) { return 5 }
+        return registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
+    }
+
     func encode() -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: 4_096)
-        let version: UInt8 =
-            registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
+        let version = lowestVersion
         writer.varint(lastSequence)
         writer.u64(durable.segment)
         writer.varint(UInt64(durable.length))

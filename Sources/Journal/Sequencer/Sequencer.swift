@@ -173,7 +173,9 @@ package struct Sequencer: Sendable {
         else { return }
         restated[topic.name] = last.stamp
         _ = write(
-            .changed(topic.name, generation: topic.generation, revision: last.revision - 1, settings: last.value),
+            .changed(
+                topic.name, generation: topic.generation, revision: last.revision - 1, settings: last.value,
+                owner: last.owner),
             at: wall, into: &batch)
     }
 
@@ -248,11 +250,14 @@ package struct Sequencer: Sendable {
 
     /// Sequences new settings of a topic. A setting that is nil stays as it is.
     ///
-    /// - Parameter known: the definition that the caller used to check permissions, or nil. If the topic's permissions
-    ///   have changed since then, the call is refused.
+    /// - Parameters:
+    ///   - known: the definition that the caller used to check permissions, or nil. If the topic's permissions have
+    ///     changed since then, the call is refused.
+    ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func change(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?,
-        authorizedBy known: TopicDefinition? = nil, at wall: WallTime, into batch: inout [Sequenced]
+        authorizedBy known: TopicDefinition? = nil, wireVersion: UInt8 = WireVersions.spoken.highest,
+        at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let entry = registry.entries[name], let topic = entry.live else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
@@ -261,8 +266,10 @@ package struct Sequencer: Sendable {
         // A concurrent change that sets only the retention carries the old mask. It must not bring back removed rights.
         let step: RevisionStep = settings.permission.covers(topic.settings.permission) ? .write : .removalOfRights
         let revision = step.revision(after: entry.revision)
+        // Until all nodes are upgraded, write what an older build can read, so that the upgrade can be rolled back.
+        let owner = wireVersion >= WireVersions.ownersInChanges ? topic.owner : nil
         return write(
-            .changed(topic.name, generation: topic.generation, revision: revision, settings: settings),
+            .changed(topic.name, generation: topic.generation, revision: revision, settings: settings, owner: owner),
             at: wall, into: &batch)
     }
 

@@ -17,6 +17,7 @@
 ///   consumer.
 /// - Version 11: presence entries and requests say which generation and which permissions of their topic the sender
 ///   knows.
+/// - Version 12: a change to a topic's settings names the owner of the topic that it was made for.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -24,7 +25,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...11)
+    package static let spoken = WireVersions(2...12)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -64,6 +65,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicVersions: UInt8 = 11
     /// The first version in which nodes know the spare numbers of ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11
+    /// The first version in which a change to a topic's settings names the topic's owner.
+    package static let ownersInChanges: UInt8 = 12
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

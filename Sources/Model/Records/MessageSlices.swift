@@ -19,7 +19,7 @@ package struct MessageSlices {
     package init?(_ bytes: UnsafeRawBufferPointer, in range: Range<Int>) {
         var walk = Walk(bytes: bytes, position: range.lowerBound, end: range.upperBound)
         // The fields in order: version, kind, origin, slot, position, time, seen.
-        guard range.upperBound <= bytes.count, let version = walk.byte(), (1...Record.formatVersion).contains(version),
+        guard range.upperBound <= bytes.count, let version = walk.byte(), version == 1 || version == 2,
             let kind = walk.byte(), kind == 1, walk.skip(17), walk.varint() != nil, walk.skip(8), walk.varint() != nil,
             walk.lengthPrefixed() != nil, walk.varint() != nil, walk.varint() != nil, let event = walk.lengthPrefixed(),
             let flags = walk.byte(), flags < 16

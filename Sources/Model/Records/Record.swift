@@ -165,13 +165,16 @@ package enum TopicChange: Sendable, Equatable {
         owner: String, groups: [String], settings: TopicSettings)
     /// Changes the settings. The revision is higher than that of the old settings (see ``RevisionStep``). A node that
     /// only restates another node's change uses a revision one lower than that change.
-    case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings)
+    ///
+    /// `owner` is the owner of the topic that the change was made for. If another user's creation of the same
+    /// generation wins, the change has no effect. With nil, as from older nodes, the change applies to any owner.
+    case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings, owner: String? = nil)
     /// Deletes a generation and all earlier ones.
     case destroyed(TopicName, generation: UInt32)
 
     package var name: TopicName {
         switch self {
-        case .created(let name, _, _, _, _, _, _), .changed(let name, _, _, _), .destroyed(let name, _): name
+        case .created(let name, _, _, _, _, _, _), .changed(let name, _, _, _, _), .destroyed(let name, _): name
         }
     }
 }

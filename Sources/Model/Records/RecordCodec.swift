@@ -1,15 +1,22 @@
 extension Record {
     /// The newest version of the record format. Every encoded record starts with its version.
     ///
-    /// Only messages with ``MessageMetadata`` use version 2. All other records use version 1, so that older nodes can
-    /// read them.
-    package static let formatVersion: UInt8 = 2
+    /// Only messages with ``MessageMetadata`` use version 2, and only topic changes that name an owner use version 3.
+    /// All other records use version 1, so that older nodes can read them.
+    package static let formatVersion: UInt8 = 3
+
+    /// The version in which this record is encoded. An older build refuses a log with an unknown version. But it takes
+    /// unknown content in a known version for damage, and would start without the change that made a topic private.
+    private var encodedVersion: UInt8 {
+        if case .topic(.changed(_, _, _, _, _?)) = body { return 3 }
+        return message?.metadata == nil ? 1 : 2
+    }
 
     /// Encodes the record; the format is the same on disk and on the wire. The fields are: version, kind, origin,
     /// epoch, slot, position, time, seen, body.
     package func encode(into writer: inout ByteWriter) {
         writer.fields(upTo: 8 * FieldWriter.numberLimit) { fields in
-            fields.u8(message?.metadata == nil ? 1 : 2)
+            fields.u8(encodedVersion)
             fields.u8(body.kind)
             fields.u64(origin.node.rawValue)
             fields.u64(origin.epoch.rawValue)
@@ -35,7 +42,8 @@ extension Record {
         let version = try reader.u8()
         guard (1...formatVersion).contains(version) else { throw .unknownVersion(found: version, known: formatVersion) }
         let kind = try reader.u8()
-        guard version == 1 || kind == 1 else { throw .invalid("metadata in a record that is not a message") }
+        guard version != 2 || kind == 1 else { throw .invalid("metadata in a record that is not a message") }
+        guard version != 3 || kind == 2 else { throw .invalid("owner in a record that does not change a topic") }
         let origin = try reader.origin()
         guard let slot = Slot(index: try reader.u8()) else { throw .invalid("slot") }
         let position = try reader.ordinal()
@@ -131,12 +139,13 @@ extension TopicChange {
             writer.varint(UInt64(groups.count))
             for group in groups { writer.string(group) }
             settings.encode(into: &writer)
-        case .changed(let name, let generation, let revision, let settings):
-            writer.u8(2)
+        case .changed(let name, let generation, let revision, let settings, let owner):
+            writer.u8(owner == nil ? 2 : 4)
             writer.string(name.text)
             writer.varint(UInt64(generation))
             writer.varint(revision)
             settings.encode(into: &writer)
+            if let owner { writer.string(owner) }
         case .destroyed(let name, let generation):
             writer.u8(3)
             writer.string(name.text)
@@ -160,10 +169,10 @@ extension TopicChange {
             return .created(
                 name, generation: generation, kind: kind, durability: durability, owner: owner, groups: groups,
                 settings: try TopicSettings.decode(from: &reader))
-        case 2:
+        case 2, 4:
             return .changed(
                 name, generation: generation, revision: try reader.revision(),
-                settings: try TopicSettings.decode(from: &reader))
+                settings: try TopicSettings.decode(from: &reader), owner: action == 4 ? try reader.string() : nil)
         case 3: return .destroyed(name, generation: generation)
         default: throw .invalid("topic change \(action)")
         }

@@ -5,23 +5,7 @@ extension TopicEntry {
         writer.varint(UInt64(ended))
         let generations = generations
         writer.varint(UInt64(generations.count))
-        for generation in generations {
-            writer.varint(UInt64(generation.number))
-            writer.u8((generation.creation == nil ? 0 : 1) | (generation.settings == nil ? 0 : 2))
-            if let creation = generation.creation {
-                creation.stamp.encode(into: &writer)
-                writer.u8(creation.kind.rawValue)
-                writer.u8(creation.durability.rawValue)
-                writer.string(creation.owner)
-                writer.varint(UInt64(creation.groups.count))
-                for group in creation.groups { writer.string(group) }
-            }
-            if let settings = generation.settings {
-                writer.varint(settings.revision)
-                settings.stamp.encode(into: &writer)
-                settings.value.encode(into: &writer)
-            }
-        }
+        for generation in generations { generation.encode(into: &writer) }
     }
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> TopicEntry {
@@ -29,20 +13,65 @@ extension TopicEntry {
         let ended = try reader.generation()
         var generations: [Generation] = []
         for _ in 0..<(try reader.count(upTo: 1_024)) {
-            let number = try reader.generation()
-            let flags = try reader.u8()
-            guard flags < 4, number > ended, number > generations.last?.number ?? 0 else {
-                throw .invalid("topic generation")
-            }
-            let creation = flags & 1 == 0 ? nil : try Creation.decode(from: &reader)
-            let settings = flags & 2 == 0 ? nil : try Settings.decode(from: &reader)
-            generations.append(Generation(number: number, creation: creation, settings: settings))
+            let generation = try Generation.decode(from: &reader)
+            guard generation.number > generations.last?.number ?? ended else { throw .invalid("topic generation") }
+            generations.append(generation)
         }
         return TopicEntry(name: name, ended: ended, generations: generations)
     }
 }
 
+extension TopicEntry.Generation {
+    /// Writes the number, the flags, and the parts that the flags announce: the creation (1), the settings that name no
+    /// owner (2), and the changes that name one (4). Initial settings are written with the stamp of the creation.
+    fileprivate func encode(into writer: inout ByteWriter) {
+        var settings = changes.first { $0.owner == nil }
+        if let creation, let initialSettings {
+            settings = TopicEntry.Settings(revision: 0, stamp: creation.stamp, value: initialSettings, owner: nil)
+        }
+        writer.varint(UInt64(number))
+        writer.u8((creation == nil ? 0 : 1) | (settings == nil ? 0 : 2) | (hasOwnersInChanges ? 4 : 0))
+        creation?.encode(into: &writer)
+        settings?.encode(into: &writer)
+        guard hasOwnersInChanges else { return }
+        writer.varint(UInt64(changes.count { $0.owner != nil }))
+        for change in changes where change.owner != nil { change.encode(into: &writer) }
+    }
+
+    fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> Self {
+        var generation = Self(number: try reader.generation())
+        let flags = try reader.u8()
+        guard flags < 8 else { throw .invalid("topic generation") }
+        if flags & 1 != 0 { generation.creation = try TopicEntry.Creation.decode(from: &reader) }
+        var changes: [TopicEntry.Settings] = []
+        if flags & 2 != 0 {
+            let settings = try TopicEntry.Settings.decode(from: &reader, hasOwner: false)
+            if settings.revision == 0, settings.stamp == generation.creation?.stamp {
+                generation.initialSettings = settings.value
+            } else {
+                changes.append(settings)
+            }
+        }
+        if flags & 4 != 0 {
+            for _ in 0..<(try reader.count(upTo: reader.remaining)) {
+                changes.append(try TopicEntry.Settings.decode(from: &reader, hasOwner: true))
+            }
+        }
+        generation.add(changes)
+        return generation
+    }
+}
+
 extension TopicEntry.Creation {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        stamp.encode(into: &writer)
+        writer.u8(kind.rawValue)
+        writer.u8(durability.rawValue)
+        writer.string(owner)
+        writer.varint(UInt64(groups.count))
+        for group in groups { writer.string(group) }
+    }
+
     fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> Self {
         let stamp = try Stamp.decode(from: &reader)
         guard let kind = TopicDefinition.Kind(rawValue: try reader.u8()) else { throw .invalid("topic kind") }
@@ -57,10 +86,17 @@ extension TopicEntry.Creation {
 }
 
 extension TopicEntry.Settings {
-    fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> Self {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        writer.varint(revision)
+        stamp.encode(into: &writer)
+        value.encode(into: &writer)
+        if let owner { writer.string(owner) }
+    }
+
+    fileprivate static func decode(from reader: inout ByteReader, hasOwner: Bool) throws(FormatError) -> Self {
         Self(
             revision: try reader.revision(), stamp: try Stamp.decode(from: &reader),
-            value: try TopicSettings.decode(from: &reader))
+            value: try TopicSettings.decode(from: &reader), owner: hasOwner ? try reader.string() : nil)
     }
 }
 

@@ -4,7 +4,7 @@
 /// A topic that is deleted and then created again gets a new generation number. Deleting a generation also deletes all
 /// earlier ones. If several nodes create the same generation, the creation with the earliest (time, origin) determines
 /// the owner, kind, durability and first settings. If several nodes change the settings, the change with the highest
-/// (revision, time, origin) wins.
+/// (revision, time, origin) wins. A change that was made for another owner's creation does not count.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
@@ -20,7 +20,11 @@ package struct TopicEntry: Equatable, Sendable {
     package struct Generation: Equatable, Sendable {
         package let number: UInt32
         package var creation: Creation?
-        package var settings: Settings?
+        /// The settings of `creation`; nil if it is unknown, or if a change has replaced them.
+        var initialSettings: TopicSettings?
+        /// The winning change for each owner, newest first. The changes for other owners are kept because an earlier
+        /// creation can still arrive.
+        var changes: [Settings] = []
     }
 
     /// The properties that are fixed when the topic is created.
@@ -38,6 +42,8 @@ package struct TopicEntry: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
         package let value: TopicSettings
+        /// The owner of the topic that the change was made for; nil if the change applies to any owner.
+        package let owner: String?
     }
 
     package init(name: TopicName, ended: UInt32 = 0) { self.init(name: name, ended: ended, generations: []) }
@@ -98,7 +104,7 @@ package struct TopicEntry: Equatable, Sendable {
                 // The creation record carries the current settings, because the original settings are not kept after a
                 // change. Default settings would be unsafe here: the receiving node would treat a private topic as
                 // public until the record of the settings change arrives.
-                let settings = generation.settings?.value
+                let settings = generation.settings
                 changes.append(
                     (
                         .created(
@@ -107,11 +113,13 @@ package struct TopicEntry: Equatable, Sendable {
                         creation.stamp
                     ))
             }
-            if let settings = generation.change {
+            // The newest change comes first, so the receiving node never applies an older one.
+            for settings in generation.changes {
                 changes.append(
                     (
                         .changed(
-                            name, generation: generation.number, revision: settings.revision, settings: settings.value),
+                            name, generation: generation.number, revision: settings.revision, settings: settings.value,
+                            owner: settings.owner),
                         settings.stamp
                     ))
             }
@@ -124,7 +132,7 @@ package struct TopicEntry: Equatable, Sendable {
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.
-    package var revision: UInt64 { generations.first { $0.creation != nil }?.settings?.revision ?? 0 }
+    package var revision: UInt64 { lastChange?.revision ?? 0 }
 
     /// The change that set the current settings; nil if the topic does not exist or still has its initial settings.
     package var lastChange: Settings? {
@@ -134,6 +142,12 @@ package struct TopicEntry: Equatable, Sendable {
         }
     }
 
+    /// Whether a change names an owner. Older builds cannot read such an entry.
+    package var hasOwnersInChanges: Bool {
+        guard case .general(_, _, let generations, _) = storage else { return false }
+        return generations.contains { $0.hasOwnersInChanges }
+    }
+
     package mutating func merge(_ change: TopicChange, stamp: Stamp) {
         switch change {
         case .created(_, let number, let kind, let durability, let owner, let groups, let settings):
@@ -141,12 +155,10 @@ package struct TopicEntry: Equatable, Sendable {
                 Generation(
                     number: number,
                     creation: Creation(stamp: stamp, kind: kind, durability: durability, owner: owner, groups: groups),
-                    settings: Settings(revision: 0, stamp: stamp, value: settings)))
-        case .changed(_, let number, let revision, let settings):
-            merge(
-                Generation(
-                    number: number, creation: nil, settings: Settings(revision: revision, stamp: stamp, value: settings)
-                ))
+                    initialSettings: settings))
+        case .changed(_, let number, let revision, let settings, let owner):
+            let change = Settings(revision: revision, stamp: stamp, value: settings, owner: owner)
+            merge(Generation(number: number, changes: [change]))
         case .destroyed(_, let number): end(number)
         }
     }
@@ -194,7 +206,7 @@ extension TopicEntry.Generation {
         number = topic.generation
         creation = TopicEntry.Creation(
             stamp: stamp, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups)
-        settings = TopicEntry.Settings(revision: 0, stamp: stamp, value: topic.settings)
+        initialSettings = topic.settings
     }
 
     fileprivate func definition(of name: TopicName) -> TopicDefinition? {
@@ -202,18 +214,40 @@ extension TopicEntry.Generation {
         return TopicDefinition(
             name: name, generation: number, kind: creation.kind, durability: creation.durability,
             owner: creation.owner, groups: creation.groups, created: creation.stamp.time,
-            creator: creation.stamp.origin, settings: settings.value)
+            creator: creation.stamp.origin, settings: settings)
     }
 
-    /// The settings from the change that won over all other changes; nil if the topic still has its initial settings.
-    fileprivate var change: TopicEntry.Settings? { settings?.stamp == creation?.stamp ? nil : settings }
+    /// The current settings; nil if the creation is unknown.
+    fileprivate var settings: TopicSettings? { change?.value ?? initialSettings }
+
+    /// The change that set the current settings; nil if there is none, or if the creation is unknown.
+    fileprivate var change: TopicEntry.Settings? {
+        guard let creation else { return nil }
+        return changes.first { $0.owner == nil || $0.owner == creation.owner }
+    }
+
+    var hasOwnersInChanges: Bool { changes.contains { $0.owner != nil } }
 
     fileprivate mutating func merge(_ other: Self) {
-        let newest = [change, other.change].compactMap { $0 }.max { ($0.revision, $0.stamp) < ($1.revision, $1.stamp) }
         if let new = other.creation, creation.map({ new.stamp < $0.stamp }) ?? true {
-            (creation, settings) = (new, other.settings)
+            (creation, initialSettings) = (new, other.initialSettings)
         }
-        if let newest { settings = newest }
+        add(other.changes)
+    }
+
+    /// Adds changes, and keeps the winning one for each owner.
+    mutating func add(_ others: [TopicEntry.Settings]) {
+        var owners: Set<String?> = []
+        changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }
+        if change != nil { initialSettings = nil }
+    }
+}
+
+extension TopicEntry.Settings {
+    /// Whether this change wins against `other`. A change that has passed through an older node has lost its owner, so
+    /// the same change can be known with and without one.
+    fileprivate func precedes(_ other: Self) -> Bool {
+        (revision, stamp, owner == nil ? 0 : 1) > (other.revision, other.stamp, other.owner == nil ? 0 : 1)
     }
 }
 

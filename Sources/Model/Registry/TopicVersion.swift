@@ -42,7 +42,10 @@ package final class TopicVersion: Equatable, Sendable {
             let ownCreation = own.creation, ownCreation <= creation
         else { return false }
         guard let change else { return true }
-        return own.change.map { $0 >= change } ?? false
+        if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
+        // The sender's creation has lost. Its change may never take effect, so it is enough that the change is known.
+        let known = entry?.generations.first { $0.number == generation }?.changes.first
+        return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }
 
     package static func == (left: TopicVersion, right: TopicVersion) -> Bool {

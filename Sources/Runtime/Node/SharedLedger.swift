@@ -256,7 +256,8 @@ package final class LoopLedger: Ledger, Sendable {
         if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
         return write(name) { sequencer, now, batch in
             sequencer.change(
-                name, retention: retention, permission: permission, authorizedBy: known, at: now, into: &batch)
+                name, retention: retention, permission: permission, authorizedBy: known, wireVersion: lowestWireVersion,
+                at: now, into: &batch)
         }
     }
 

@@ -102,6 +102,40 @@ struct StalePermissionTests {
         #expect(stale.sequencer.registry == changer.sequencer.registry)
     }
 
+    @Test("applies the changes of a losing creation only if both have the same owner", arguments: ["ann", "mal"])
+    func losingCreation(owner: String) throws {
+        var (winner, loser, third) = (Node(1), Node(2), Node(3))
+        try winner.create(topic)
+        try winner.setPermission(.ownerOnly, of: topic)
+        _ = loser.sequencer.create(
+            topic, kind: .stream, durability: .disk, owner: owner, groups: [], settings: TopicSettings(),
+            at: winner.wall, into: &loser.batch)
+        for mask in [PermissionMask.ownerOnly, .standard] { try loser.setPermission(mask, of: topic) }
+        let version = TopicVersion(of: try #require(loser.sequencer.registry.entries[topic]))
+        third.admit(loser.ownRecords)
+        try third.publish(to: topic)
+
+        winner.admit(third.ownRecords + loser.ownRecords)
+        loser.admit(winner.ownRecords)
+        third.admit(winner.ownRecords)
+        let registry = winner.sequencer.registry
+        #expect(registry.topic(topic)?.owner == "ann")
+        #expect(registry.topic(topic)?.settings.permission == (owner == "ann" ? .standard : .ownerOnly))
+        #expect(loser.sequencer.registry == registry && third.sequencer.registry == registry)
+        #expect(version.isReached(by: registry.entries[topic]))
+    }
+
+    @Test("writes changes that an older build can read while such a node is alive", arguments: [true, false])
+    func olderNode(isAlive: Bool) throws {
+        var node = Node(1)
+        let wall = node.wall
+        try node.create(topic)
+        _ = node.sequencer.change(
+            topic, retention: nil, permission: .ownerOnly,
+            wireVersion: WireVersions.ownersInChanges - (isAlive ? 1 : 0), at: wall, into: &node.batch)
+        #expect(node.sequencer.registry.entries[topic]?.hasOwnersInChanges == !isAlive)
+    }
+
     @Test("gets the permissions of the source topic before a dead letter")
     func deadLetter() throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))

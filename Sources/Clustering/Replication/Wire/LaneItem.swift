@@ -101,4 +101,13 @@ extension Record {
         case .message, .topic, .member: WireVersions.spoken.lowest
         }
     }
+
+    /// The record as it is sent to a peer with this version. An older peer gets a change to a topic without its owner,
+    /// because a lane that paused at the change would keep new permissions from the peer.
+    func readable(in version: UInt8) -> Record {
+        guard version < WireVersions.ownersInChanges,
+            case .topic(.changed(let name, let generation, let revision, let settings, _?)) = body
+        else { return self }
+        return with(.topic(.changed(name, generation: generation, revision: revision, settings: settings)))
+    }
 }

@@ -19,7 +19,7 @@ extension LaneItem {
             } else {
                 writer.u8(2)
             }
-            record.encode(into: &writer)
+            record.readable(in: version).encode(into: &writer)
         case .absent(let run):
             writer.u8(3)
             writer.absentRange(run)
