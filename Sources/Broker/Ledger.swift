@@ -30,20 +30,23 @@ package protocol Ledger: AnyObject {
 
     /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
     ///
-    /// - Parameter known: the topic definition that the caller used to check the client's permission. The change is
-    ///   refused if the topic's permissions have changed since that check. With nil, the change is unconditional.
+    /// - Parameters:
+    ///   - known: the topic definition that the caller used to check the client's permission. The change is refused if
+    ///     the topic's permissions have changed since that check. With nil, the change is unconditional.
+    ///   - isByOwnerOrAdmin: whether a removal of rights wins against the concurrent removals of other managers.
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
+        isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal>
 
     /// Deletes a topic. The deletion goes through the node's sequencer, which orders all writes.
     ///
-    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
+    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
 
     /// Replaces a topic with an empty one that has the same definition. Nobody can take the name in between.
     ///
-    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
+    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
     func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal>
 
     /// How far this node has received `origin`'s changes to the registry (topics, members and schedules): the position
@@ -94,7 +97,7 @@ extension Ledger {
     package func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?
     ) -> Result<TopicWrite, Refusal> {
-        changeTopic(name, retention: retention, permission: permission, authorizedBy: nil)
+        changeTopic(name, retention: retention, permission: permission, authorizedBy: nil, isByOwnerOrAdmin: true)
     }
 
     /// Deletes a topic unconditionally.

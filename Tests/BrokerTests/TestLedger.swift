@@ -127,7 +127,8 @@ final class TestLedger: Ledger {
     }
 
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
+        isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
         beforeWrite.take()?()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
@@ -135,7 +136,9 @@ final class TestLedger: Ledger {
         var settings = topic.settings
         if let retention { settings.retention = retention }
         if let permission { settings.permission = permission }
-        let revision = registry.entries[name]!.revision + 1
+        let removesRights = !settings.permission.covers(topic.settings.permission)
+        let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
+        let revision = step.revision(after: registry.entries[name]!.revision)
         return write(
             .changed(name, generation: topic.generation, revision: revision, settings: settings, owner: topic.owner))
     }

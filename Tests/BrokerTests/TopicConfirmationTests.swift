@@ -104,17 +104,17 @@ struct TopicConfirmationTests {
         #expect(replies(left) == [Words.of(Reply.refused(.topicExists(vault))), "changed vault"])
     }
 
-    @Test("refuse a revocation that a concurrent change has undone, and confirm its repetition")
+    @Test("let the owner's revocation win against all concurrent changes of a former manager")
     func revocation() throws {
         left.send(create(sharedMask), from: alice)
         try exchange()
         right.wait(.seconds(1))
         left.send(change(to: .ownerOnly), from: alice)
-        right.send(.changeTopic(vault, retention: Retention(messages: 1), permission: nil), from: mallory)
+        let smaller = PermissionMask(guest: [.read, .delete], owner: .all, group: [])
+        for mask in [smaller, sharedMask, smaller, sharedMask] { right.send(change(to: mask), from: mallory) }
         try exchange()
-        left.send(change(to: .ownerOnly), from: alice)
-        try exchange()
-        #expect(replies(left) == ["created vault", conflict, "changed vault"])
+        #expect(replies(left) == ["created vault", "changed vault"])
+        #expect(replies(right) == Array(repeating: conflict, count: 4))
         right.send(change(to: sharedMask), from: mallory)
         #expect(replies(right).last?.hasPrefix("refused PERMISSION_DENIED") == true)
     }

@@ -115,8 +115,11 @@ extension Shard {
         if let refusal = retention.flatMap(Self.retentionRefusal) {
             return turn.refuse(refusal, sessions[sessionIndex].connection, reference)
         }
+        let (definition, principal) = (topics[topic].definition, sessions[sessionIndex].principal)
+        let isOwner = principal.user == definition.owner && !principal.isAnonymous && !principal.isForeign
         let result = ledger.changeTopic(
-            name, retention: retention, permission: permission, authorizedBy: topics[topic].definition)
+            name, retention: retention, permission: permission, authorizedBy: definition,
+            isByOwnerOrAdmin: isOwner || access.isAdmin(principal))
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
     }
 

@@ -253,10 +253,12 @@ package struct Sequencer: Sendable {
     /// - Parameters:
     ///   - known: the definition that the caller used to check permissions, or nil. If the topic's permissions have
     ///     changed since then, the call is refused.
+    ///   - isByOwnerOrAdmin: whether a removal of rights wins against the concurrent removals of other managers.
     ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func change(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?,
-        authorizedBy known: TopicDefinition? = nil, wireVersion: UInt8 = WireVersions.spoken.highest,
+        authorizedBy known: TopicDefinition? = nil, isByOwnerOrAdmin: Bool = true,
+        wireVersion: UInt8 = WireVersions.spoken.highest,
         at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let entry = registry.entries[name], let topic = entry.live else { return .failure(.topicUnknown) }
@@ -264,7 +266,8 @@ package struct Sequencer: Sendable {
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
         // A concurrent change that sets only the retention carries the old mask. It must not bring back removed rights.
-        let step: RevisionStep = settings.permission.covers(topic.settings.permission) ? .write : .removalOfRights
+        let removesRights = !settings.permission.covers(topic.settings.permission)
+        let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
         // Until all nodes are upgraded, write what an older build can read, so that the upgrade can be rolled back.
         let owner = wireVersion >= WireVersions.ownersInChanges ? topic.owner : nil

@@ -5,14 +5,12 @@
 /// adds only 1. Putting this priority in the revision, instead of in a new field, lets nodes of every release choose
 /// the same winner.
 package enum RevisionStep: Sendable {
-    /// A write that removes no readers.
+    /// A write that removes no readers or rights.
     case write
-    /// A write that removes readers, by a user who is neither the table's owner nor an admin.
+    /// A write that removes readers or rights, by a user who is neither the topic's owner nor an admin.
     case removalByUser
-    /// A write that removes readers, by the table's owner or an admin.
+    /// A write that removes readers or rights, by the topic's owner or an admin.
     case removalByOwner
-    /// A change to a topic's settings that takes rights away.
-    case removalOfRights
 
     private static let userStep: UInt64 = 1_000_000
     private static let ownerStep: UInt64 = 1_000_000_000_000
@@ -31,7 +29,6 @@ package enum RevisionStep: Sendable {
         // about 500 billion more writes to overtake the owner.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
-        case .removalOfRights: return known + Self.userStep
         }
     }
 }

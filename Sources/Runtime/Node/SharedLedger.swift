@@ -251,12 +251,14 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
+        isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
         return write(name) { sequencer, now, batch in
             sequencer.change(
-                name, retention: retention, permission: permission, authorizedBy: known, wireVersion: lowestWireVersion,
+                name, retention: retention, permission: permission, authorizedBy: known,
+                isByOwnerOrAdmin: isByOwnerOrAdmin, wireVersion: lowestWireVersion,
                 at: now, into: &batch)
         }
     }

@@ -102,6 +102,22 @@ struct StalePermissionTests {
         #expect(stale.sequencer.registry == changer.sequencer.registry)
     }
 
+    @Test("does not let a former manager undo the owner's removal of her rights")
+    func formerManager() throws {
+        var (changer, stale) = (Node(1), Node(2))
+        try changer.create(topic)
+        stale.admit(changer.ownRecords)
+        try changer.setPermission(.ownerOnly, of: topic)
+        for mask in [PermissionMask.ownerOnly, .standard, .ownerOnly, .standard] {
+            _ = stale.sequencer.change(
+                topic, retention: nil, permission: mask, isByOwnerOrAdmin: false, at: changer.wall, into: &stale.batch)
+        }
+        stale.admit(changer.ownRecords)
+        changer.admit(stale.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+        #expect(stale.sequencer.registry == changer.sequencer.registry)
+    }
+
     @Test("applies the changes of a losing creation only if both have the same owner", arguments: ["ann", "mal"])
     func losingCreation(owner: String) throws {
         var (winner, loser, third) = (Node(1), Node(2), Node(3))

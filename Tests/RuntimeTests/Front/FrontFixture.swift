@@ -332,7 +332,8 @@ private final class LoneLedger: Ledger {
     }
 
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
+        isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
         .failure(.notSupported("not here"))
     }

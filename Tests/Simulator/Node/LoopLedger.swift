@@ -35,11 +35,13 @@ final class LoopLedger: Ledger {
     }
 
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
+        isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
         write(name) { sequencer, wall, batch in
             sequencer.change(
-                name, retention: retention, permission: permission, authorizedBy: known, at: wall, into: &batch)
+                name, retention: retention, permission: permission, authorizedBy: known,
+                isByOwnerOrAdmin: isByOwnerOrAdmin, at: wall, into: &batch)
         }
     }
 
