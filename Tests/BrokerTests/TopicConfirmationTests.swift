@@ -145,6 +145,31 @@ struct TopicConfirmationTests {
         #expect(replies(left).count == 2)
     }
 
+    @Test("do not confirm a private topic while a slow peer may have an earlier one", arguments: [true, false])
+    func slowRival(catchesUp: Bool) throws {
+        // After this write, the left node counts the right one as lagging.
+        left.send(.createTopic(Command.CreateTopic(name: topic("other"))), from: alice)
+        right.send(create(.standard), from: mallory)
+        try exchange(for: 2_100, recordsOf: [])
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 3_000, recordsOf: [])
+        #expect(replies(left) == ["created other"])
+        try exchange(for: 7_100, recordsOf: catchesUp ? nil : [])
+        let refusal: Refusal = catchesUp ? .topicExists(vault) : .unconfirmedCreation(vault)
+        #expect(replies(left) == ["created other", Words.of(Reply.refused(refusal))])
+        #expect(left.shard.pendingCount(of: alice) == 0)
+    }
+
+    @Test("confirm a private topic without a peer whose disk is full")
+    func unwritablePeer() {
+        let peers = LivingPeers(runs: [right.ledger.home], unwritable: [right.ledger.home.node])
+        left.run { $0.peersChanged(peers, at: left.now, into: &$1) }
+        left.send(create(.ownerOnly), from: alice)
+        for _ in 0..<3 { left.wait(.seconds(1)) }
+        left.durable()
+        #expect(replies(left) == ["created vault"])
+    }
+
     @Test("do not wait for a peer that is unreachable or too old", arguments: [true, false])
     func absentPeer(isUnreachable: Bool) throws {
         left.send(create(.ownerOnly), from: alice)

@@ -6,6 +6,8 @@ package struct Peers {
     package private(set) var runs: Set<Origin> = []
     /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
     private(set) var unreachable = UnreachableNodes()
+    /// Nodes whose disks refuse records.
+    private(set) var unwritable: [NodeID] = []
     /// The replication progress for the records that nodes wrote before they stopped or restarted.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
@@ -36,6 +38,7 @@ package struct Peers {
             lostSince[node] = now.wall
         }
         for node in reached { lostSince[node] = nil }
+        unwritable = peers.unwritable
         defer { (runs, ended) = (Set(peers.runs), peers.ended) }
         return Change(lost: lost, recovered: recovered, hasEndedRuns: ended != peers.ended)
     }

@@ -14,6 +14,10 @@ import Model
 ///
 /// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
 /// confirms all writes that were made before the round began.
+///
+/// A round normally gives up on a slow peer. But the creator of a private topic is about to publish secrets, and the
+/// slow peer may have an earlier creation by another user. So such a creation succeeds only if this node has at least
+/// the records that each reachable peer had when it first answered.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
@@ -29,6 +33,8 @@ struct TopicConfirmations {
 
     /// After this time, a round ends without the peers that have not confirmed it.
     private static let timeout = Duration.seconds(2)
+    /// After this time, the creation of a private topic fails if a reachable peer may still have an earlier one.
+    private static let privateTimeout = Duration.seconds(10)
     /// How long rounds ignore a peer after a timeout. Otherwise a peer with a full disk would delay every write.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes. It doubles with each probe.
@@ -40,6 +46,13 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
+        /// Whether the round has ended although a reachable peer may have an earlier write that this node lacks.
+        var isInDoubt = false
+
+        fileprivate var createsPrivateTopic: Bool {
+            guard case .topicCreated = reply else { return false }
+            return !topic.definition.settings.permission.guest.contains(.read)
+        }
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
 
@@ -61,12 +74,26 @@ struct TopicConfirmations {
         let writes: [Write]
         /// The position of this node's last registry record when the round began.
         let position: UInt64
-        let deadline: MonotonicTime
+        let start: MonotonicTime
+        let createsPrivateTopic: Bool
         /// The peers that have not confirmed the round. A peer's value is nil until the peer answers that it has this
         /// node's registry records up to `position`. The value then holds that answer, until this node has also
         /// received the peer's records.
         var unconfirmed: [NodeID: RegistryProgress?]
+        /// The first answer of each peer that did not have this node's records yet.
+        var earlyAnswers: [NodeID: RegistryProgress] = [:]
         var interval = probeInterval.lowerBound
+
+        /// Whether an unconfirmed peer may have records from before the round that this node lacks.
+        func mayLackRecords(of peers: Peers, in ledger: any Ledger) -> Bool {
+            unconfirmed.contains { node, progress in
+                guard let answer = progress ?? earlyAnswers[node] else {
+                    // A peer with a full disk cannot answer. But it creates no topics, and still sends its records.
+                    return !peers.unwritable.contains(node)
+                }
+                return ledger.registryPosition(of: answer.origin) < answer.position
+            }
+        }
     }
 
     /// Whether no write is waiting for its confirmation.
@@ -86,10 +113,13 @@ struct TopicConfirmations {
 
     /// Notes a peer's answer to a probe.
     mutating func receive(_ progress: RegistryProgress, _ turn: inout Turn) {
-        guard let round, progress.probe.id == round.id, progress.isCaughtUp,
-            case .some(.none) = round.unconfirmed[progress.origin.node]
-        else { return }
-        self.round?.unconfirmed[progress.origin.node] = progress
+        let node = progress.origin.node
+        guard let round, progress.probe.id == round.id, case .some(.none) = round.unconfirmed[node] else { return }
+        guard progress.isCaughtUp else {
+            self.round?.earlyAnswers[node] = round.earlyAnswers[node] ?? progress
+            return
+        }
+        self.round?.unconfirmed[node] = progress
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
@@ -110,23 +140,30 @@ struct TopicConfirmations {
         current.unconfirmed = current.unconfirmed.filter { node, progress in
             peers.reaches(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
         }
-        guard !current.unconfirmed.isEmpty, turn.now.monotonic < current.deadline else {
+        let isInDoubt = current.createsPrivateTopic && current.mayLackRecords(of: peers, in: ledger)
+        let deadline = current.start + (isInDoubt ? Self.privateTimeout : Self.timeout)
+        guard !current.unconfirmed.isEmpty, turn.now.monotonic < deadline else {
             for node in current.unconfirmed.keys { lagging[node] = turn.now.monotonic + Self.laggingTime }
             if !waiting.isEmpty { turn.schedule(.topicConfirmations, at: .zero) }
             round = nil
-            return current.writes
+            return current.writes.map { write in
+                var write = write
+                write.isInDoubt = isInDoubt
+                return write
+            }
         }
         for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() {
             let probe = RegistryProbe(id: current.id, peer: node, position: current.position)
             turn.emit(.peerMessage(.registryProbe(probe), to: node, loop: 0))
         }
-        turn.schedule(.topicConfirmations, at: min(turn.now.monotonic + current.interval, current.deadline))
+        turn.schedule(.topicConfirmations, at: min(turn.now.monotonic + current.interval, deadline))
         current.interval = min(current.interval * 2, Self.probeInterval.upperBound)
         round = current
         return []
     }
 
-    /// Forgets a confirmed write. Returns a refusal if another client's write has overridden it.
+    /// Forgets a confirmed write. Returns a refusal if another client's write has overridden it, or if it creates a
+    /// private topic and is in doubt.
     ///
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
@@ -137,8 +174,10 @@ struct TopicConfirmations {
             overriddenThrough[write.key] = nil
         }
         if case .topicDestroyed = write.reply { return nil }
-        guard isOverridden || !last.isInEffect(in: actual) else { return nil }
         let name = write.topic.definition.name
+        guard isOverridden || !last.isInEffect(in: actual) else {
+            return write.isInDoubt && write.createsPrivateTopic ? .unconfirmedCreation(name) : nil
+        }
         // Refuse an overridden creation with `topicExists`. A retry would get the same error, and clients that always
         // try to create their topic expect it.
         if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
@@ -148,13 +187,16 @@ struct TopicConfirmations {
     private mutating func beginRound(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
+        let createsPrivateTopic = waiting.contains { $0.createsPrivateTopic }
+        let awaited = peers.reachable.filter {
+            lagging[$0] == nil || (createsPrivateTopic && !peers.unwritable.contains($0))
+        }
         defer { waiting = [] }
         return Round(
             id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
             position: ledger.registryPosition(of: ledger.origin),
-            deadline: now + Self.timeout,
-            unconfirmed: Dictionary(
-                uniqueKeysWithValues: peers.reachable.filter { lagging[$0] == nil }.map { ($0, nil) }))
+            start: now, createsPrivateTopic: createsPrivateTopic,
+            unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
 }
 
@@ -170,6 +212,13 @@ extension Refusal {
     /// The error for a client whose registry write was overridden by another client.
     package static func changedConcurrently(_ name: TopicName) -> Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
+    }
+
+    /// The error for a client whose new private topic may still lose against another user's creation.
+    package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
+        .unavailable(
+            "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
+                + "check the owner when the cluster has caught up")
     }
 }
 

@@ -247,10 +247,14 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Checks which peers are responding. Messages for a silent peer go back to the event loops that sent them, so that
-    /// the loops can give the work to other nodes.
+    /// Checks which peers are responding, and which accept records. Messages for a silent peer go back to the event
+    /// loops that sent them, so that the loops can give the work to other nodes.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
+            if lanes[index].isWritable != isWritable(lanes[index].peer) {
+                lanes[index].isWritable.toggle()
+                peersVersion += 1
+            }
             let isSilent = lanes[index].silence(at: turn.now) >= settings.silenceLimit
             guard lanes[index].isSilent != isSilent else { continue }
             lanes[index].isSilent = isSilent
@@ -375,7 +379,7 @@ package struct Replication {
         LivingPeers(
             runs: lanes.compactMap { $0.isReachable && living.contains($0.peer) ? $0.run : nil },
             unreachable: living.filter { peer in index(of: peer).map { lanes[$0].isSilent } ?? true }.sorted(),
-            ended: endedRuns.runs)
+            unwritable: lanes.compactMap { $0.isWritable ? nil : $0.peer }, ended: endedRuns.runs)
     }
 
     /// The clients that are present in a topic, across all nodes. The list is unsorted.

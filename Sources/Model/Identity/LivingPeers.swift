@@ -5,12 +5,16 @@ package struct LivingPeers: Equatable, Sendable {
     package let runs: [Origin]
     /// Nodes that this node cannot reach although others report them as alive, sorted.
     package let unreachable: [NodeID]
+    /// Nodes whose disks refuse records. They receive no peer messages either.
+    package let unwritable: [NodeID]
     /// Tracks the replication of the records that nodes wrote before they stopped or restarted.
     package let ended: EndedRuns
 
-    package init(runs: [Origin], unreachable: [NodeID] = [], ended: EndedRuns = EndedRuns()) {
+    package init(runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], ended: EndedRuns = EndedRuns())
+    {
         self.runs = runs
         self.unreachable = unreachable
+        self.unwritable = unwritable
         self.ended = ended
     }
 }

@@ -31,6 +31,8 @@ struct Lane {
     /// Whether frames currently fail to get through in one or both directions. A silent peer may still count as alive,
     /// because liveness is decided by gossip and not by this connection.
     var isSilent = false
+    /// Whether the peer's disk accepted records at the last check.
+    var isWritable = true
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit.
     private(set) var lastCredit: MonotonicTime
