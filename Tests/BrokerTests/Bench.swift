@@ -59,10 +59,12 @@ final class Bench {
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.
     private var counted: Int?
+    /// If false, ``instructions(_:)`` only runs its body, and returns nil.
+    var countsInstructions = true
 
     /// The number of instructions that the shard executes during `body`; nil if they cannot be counted.
     func instructions(_ body: () -> Void) -> Int? {
-        counted = 0
+        counted = countsInstructions ? 0 : nil
         defer { counted = nil }
         body()
         return counted

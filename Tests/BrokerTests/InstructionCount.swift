@@ -14,7 +14,7 @@ enum InstructionCount {
         let (trace, thread) = (Self.trace, Self.currentThread())
         let tracer = fork()
         if tracer == 0 { follow(thread, trace, board) }
-        allowTracing(by: tracer)
+        allowTracingByChildren()
         board[Place.isAllowed] = 1
         while board[Place.answer] == 0 { usleep(100) }
         if board[Place.answer] > 0 {
@@ -48,9 +48,10 @@ enum InstructionCount {
         unsafeBitCast(dlsym(nil, "gettid"), to: (@convention(c) () -> Int32).self)()
     }
 
-    private static func allowTracing(by process: Int32) {
+    /// Linux keeps one permission for the whole process. It must cover the tracers of all tests that run in parallel.
+    private static func allowTracingByChildren() {
         let setPtracer: Int32 = 0x5961_6D61  // PR_SET_PTRACER; fails where nothing needs to be allowed
-        _ = unsafeBitCast(dlsym(nil, "prctl"), to: Control.self)(setPtracer, UInt(process), 0, 0, 0)
+        _ = unsafeBitCast(dlsym(nil, "prctl"), to: Control.self)(setPtracer, UInt(getpid()), 0, 0, 0)
     }
 
     /// The instruction pointer of a stopped thread; nil on processors without instructions that repeat.

@@ -7,7 +7,7 @@ import Testing
 /// Each input is given to a shard with little data and to one with thousands of items of each kind. The test compares
 /// the numbers of instructions, which shows if an input causes a scan of all items. A new command does not compile here
 /// until it has an ``Input``.
-@Suite("The work of one input", .serialized)
+@Suite("The work of one input")
 struct WorkPerInputTests {
     /// The inputs of a loop. To test a new handler, add a case, and call the handler in ``Crowd/take(_:_:)``.
     enum Input: CaseIterable {
@@ -60,12 +60,22 @@ struct WorkPerInputTests {
         #endif
     }()
 
+    /// Counting takes minutes, so the inputs are split into this many test cases, which run in parallel.
+    static let shares = 3
+
     @Test(
         "is the same in a crowd as on a loop where hardly anybody is",
-        .enabled(if: isOptimized, "instructions are counted in release builds"))
-    func constant() {
-        let (few, many) = (Crowd(size: 20), Crowd(size: Crowd.full))
-        for input in Input.allCases {
+        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: 0..<shares)
+    func constant(share: Int) {
+        let (few, many, rehearsal) = (Crowd(size: 20), Crowd(size: Crowd.full), Crowd(size: 20))
+        for (place, input) in Input.allCases.enumerated() {
+            // Swift sets up types and globals at their first use. That work must not be counted.
+            rehearsal.takeUncounted(input)
+            guard place % Self.shares == share else {
+                // Some inputs act on the results of earlier ones.
+                for crowd in [few, many] { crowd.takeUncounted(input) }
+                continue
+            }
             // Sometimes an array or a dictionary grows during the measurement. So the lowest of several results is
             // compared.
             var growth = Int.max
@@ -184,6 +194,13 @@ private final class Crowd {
 
     private func count(_ command: Command, from connection: ConnectionID? = nil) -> Int? {
         bench.instructions { bench.send(command, from: connection ?? client, id: "q") }
+    }
+
+    /// Gives the shard one more input at full speed.
+    func takeUncounted(_ input: WorkPerInputTests.Input) {
+        bench.countsInstructions = false
+        _ = take(input, 0)
+        bench.countsInstructions = true
     }
 
     /// Gives the shard one more input, and returns the number of instructions that it takes.
