@@ -22,11 +22,12 @@ def pytest_configure(config):
 # The slowest test files, slowest first. They start before all others, so that the run does not end with a long wait for
 # a single file.
 LONGEST = [
-    "test_chaos", "test_console", "test_balancers", "test_package", "test_disk_trouble", "test_slow_consumers",
-    "test_hostile", "test_client_library", "test_drain", "test_containers", "test_hostile_minute",
-    "test_rolling_restart", "test_conformance", "test_client_machine", "test_repair", "test_chat_page",
-    "test_client_scenarios", "test_membership", "test_sql_limits", "test_python_client", "test_schedules",
-    "test_topic_memory", "test_failover", "test_strangers",
+    "test_console", "test_chaos", "test_hostile_minute", "test_client_library", "test_slow_consumers", "test_package",
+    "test_balancers", "test_hostile", "test_disk_trouble", "test_drain", "test_repair", "test_client_machine",
+    "test_sql_limits", "test_rolling_restart", "test_client_scenarios", "test_chat_page", "test_containers",
+    "test_membership", "test_schedules", "test_python_client", "test_monitoring", "test_bench_loads", "test_busy_loop",
+    "test_conformance", "test_limits", "test_groups", "test_up", "test_failover", "test_sql_workers",
+    "test_token_expiry", "test_tutorial", "test_strangers", "test_topic_memory",
 ]  # fmt: skip
 
 
