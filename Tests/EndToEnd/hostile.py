@@ -3,6 +3,7 @@ that check the node.
 
 The process reads its task as JSON from standard input. It writes everything it sends to a journal, one line each."""
 
+import itertools
 import json
 import random
 import select
@@ -60,6 +61,10 @@ class Client(threading.Thread):
             except OSError:
                 pass  # The node may refuse, close or ignore a connection.
 
+    def _in_time(self, items):
+        """Stops a series of inputs when the time is over. On a busy machine, a whole series can take a minute."""
+        return itertools.takewhile(lambda _: time.monotonic() < self.until, items)
+
     def _note(self, endpoint, data):
         self.said += 1
         text = data if isinstance(data, str) else data.decode("latin-1")
@@ -81,7 +86,7 @@ class Client(threading.Thread):
         if protocol:
             wire.sendall(masked(0x81, b'{"type":"connection_init"}'))
         frames = []
-        for _ in range(1 if maker == "lenses" else self.chance.choice([1, 3, 10, 50])):
+        for _ in self._in_time(range(1 if maker == "lenses" else self.chance.choice([1, 3, 10, 50]))):
             text = getattr(self.inputs, maker)()
             self._note(endpoint, text)
             frames.append(self._framed(text.encode("utf-8", "replace")))
@@ -91,8 +96,6 @@ class Client(threading.Thread):
                 frames = []
             if self.inputs.often(0.5):
                 self._drain(wire, 0)
-            if time.monotonic() > self.until:
-                break
         wire.sendall(b"".join(frames))
         if self.inputs.often(0.5):
             self._drain(wire, 0.2)
@@ -101,7 +104,7 @@ class Client(threading.Thread):
         is_framed = self.inputs.often(0.7)
         if is_framed:
             wire.sendall(upgrade(self.node, endpoint + self._token()))
-        for packet in hostile_packets(self.inputs, self.chance):
+        for packet in self._in_time(hostile_packets(self.inputs, self.chance)):
             self._note(endpoint, packet)
             wire.sendall(masked(0x82, packet) if is_framed else packet)
         self._drain(wire, 0.2)
@@ -115,7 +118,7 @@ class Client(threading.Thread):
         return masked(0x81, data)
 
     def _request(self, wire, endpoint, _):
-        for _ in range(self.chance.choice([1, 5, 20])):
+        for _ in self._in_time(range(self.chance.choice([1, 5, 20]))):
             method, target, headers, body = self.inputs.request()
             if self.inputs.secret and self.inputs.often(0.95):
                 headers["Authorization"] = f"Bearer {quoted(self.inputs.token())}"
@@ -144,7 +147,7 @@ class Client(threading.Thread):
             return self._drain(wire, 0.2)
         wire.sendall(upgrade(self.node, endpoint + ("?format=protobuf" if self.inputs.often(0.1) else "")))
         wire.recv(65_536)
-        for text in map(written, commands):
+        for text in map(written, self._in_time(commands)):
             self._note(endpoint, text)
             wire.sendall(self._framed(text.encode("utf-8", "replace")))
         self._drain(wire, 0.2)
