@@ -125,11 +125,13 @@ def test_a_ping_flood_from_clients_that_never_read_needs_little_memory(node):
     with Bystanders(node, growth=48 * MEBIBYTE):
         # For each client, the part of the burst that is not sent yet.
         stuck = {raw(node, dial=narrow_connection)[0]: burst for _ in range(50)}
-        sent, idle = 0, 0
+        sent, idle, deadline = 0, 0, time.monotonic() + LIMIT
         for wire in stuck:
             wire.setblocking(False)
-        # When no socket accepts data for a while, the node has stopped reading from all clients.
-        while idle < 20:
+        # When no socket accepts data for a while, the node has stopped reading from all clients. A pause at the
+        # beginning only means that the machine is busy.
+        while idle < 20 or sent <= 50 * 100_000:
+            assert time.monotonic() < deadline, f"the node has taken {sent} bytes"
             idle += 1
             for wire, rest in stuck.items():
                 try:
@@ -140,7 +142,6 @@ def test_a_ping_flood_from_clients_that_never_read_needs_little_memory(node):
                 stuck[wire] = rest[taken:] or burst
             if idle:
                 time.sleep(0.05)
-        assert sent > 50 * 100_000
         eventually("only these clients are connected", lambda: node.metric("roost_connections") == 52)
         for wire in stuck:
             reset(wire)

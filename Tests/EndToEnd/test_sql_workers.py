@@ -92,7 +92,8 @@ def test_a_node_has_workers_only_while_it_runs_queries():
         assert not children(node)
         assert ask(node, "SELECT nothing(1)")[1] == "QUERY_ERROR"
         with live_query(node):
-            assert len(children(node)) == 1
+            # The worker of the failed query may not be reaped yet.
+            eventually("only the live query has a worker", lambda: len(children(node)) == 1)
         assert_healthy(node)
 
 
