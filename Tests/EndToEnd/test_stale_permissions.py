@@ -98,3 +98,30 @@ def test_setting_the_retention_on_a_node_that_is_cut_off_leaves_a_topic_private(
         cluster.await_equal_vectors()
         for node in cluster:
             assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403
+
+
+@pytest.mark.parametrize("bob_is", ["a later creator", "a former manager"])
+def test_another_user_cannot_open_a_private_topic_on_a_node_that_is_cut_off(flags, connect_client, bob_is):
+    with Cluster(2, *flags, token=token("root", roles=["admin"])) as cluster:
+        first, stale = cluster
+        owner = connect_client(first, ANN)
+        if bob_is == "a former manager":
+            owner.create("room", permission=OWNER_ONLY | 127)
+            cluster.await_equal_vectors()
+            stale.stop()
+            owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
+        else:
+            stale.stop()
+            owner.create("room", permission=OWNER_ONLY)
+        first.stop()
+        stale.start()
+        bob = connect_client(stale, BOB)
+        if bob_is == "a later creator":
+            bob.create("room")
+        for rights in (126, 127, 126, 127):
+            bob.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY | rights)
+        first.start()
+        cluster.await_members(2)
+        cluster.await_equal_vectors()
+        for node in cluster:
+            assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403
