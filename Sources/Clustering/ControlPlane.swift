@@ -169,7 +169,7 @@ package struct ControlPlane {
         case .leaving: isLeaving = true
         case .staying: isLeaving = false
         case .tick:
-            takeDepartures(in: &turn, into: &effects)
+            applyDepartures(in: &turn, into: &effects)
             replication.advance(in: &turn)
         }
         collectEffects(&turn, into: &effects)
@@ -184,7 +184,7 @@ package struct ControlPlane {
 
     /// Reads the removed members from the registry (the replicated cluster metadata), and reports them to membership
     /// and replication.
-    private mutating func takeDepartures(in turn: inout ReplicationTurn, into effects: inout [Effect]) {
+    private mutating func applyDepartures(in turn: inout ReplicationTurn, into effects: inout [Effect]) {
         guard let due = departuresAt, due <= turn.now else { return }
         departuresAt = nil
         let registry = turn.ledger.registry

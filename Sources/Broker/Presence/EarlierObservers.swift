@@ -1,6 +1,6 @@
 import Model
 
-/// The observers whose subscriptions have outlived the deletion of their topic. Only they may still receive the
+/// The observers whose subscriptions continue after the deletion of their topic. Only they may still receive the
 /// presence events of the deleted topic.
 struct EarlierObservers {
     /// For each observer, the first generation of the topic that it has observed.

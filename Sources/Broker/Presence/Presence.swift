@@ -179,7 +179,7 @@ package struct Presence {
     }
 
     /// Called when a topic is deleted, for each subscription that stays and waits for a new topic with the same name.
-    mutating func outlived(_ topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
+    mutating func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         let (name, connection) = (topic.name, participant.connection)
         if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
             earlierObservers.insert(connection, of: name, generation: topic.generation)

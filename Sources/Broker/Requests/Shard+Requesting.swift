@@ -125,13 +125,13 @@ extension Shard {
         case .directory(let message): route(message, &turn)
         case .consumer(let message): route(message, &turn)
         case .numbering(let message): route(message, &turn)
-        case .instruction(let instruction): carryOut(instruction, &turn)
+        case .instruction(let instruction): distribute(instruction, &turn)
         case .census(let id): answerCensus(id, &turn)
         case .counted(let report): monitoring.censusReported(report, &sessions, &turn)
         case .registryProbe(let probe):
             let progress = probe.answer(from: ledger)
             turn.emit(.peerMessage(.registryProgress(progress), to: probe.id.origin.node, loop: probe.id.loop))
-        case .registryProgress(let progress): topics.confirmations.receive(progress, &turn)
+        case .registryProgress(let progress): topics.confirmations.recordAnswer(progress, &turn)
         case .webhooksDone: break  // The front sends webhooks.
         case .trace(let order): monitoring.watches.watch(order, view, &turn)
         case .traced(let report): monitoring.traces.collect(report, view, &turn)

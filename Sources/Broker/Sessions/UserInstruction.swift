@@ -49,7 +49,7 @@ extension Shard {
         turn.answer(.instructed, connection, reference)
     }
 
-    func carryOut(_ instruction: UserInstruction, _ turn: inout Turn) {
+    func distribute(_ instruction: UserInstruction, _ turn: inout Turn) {
         forwardToOtherLoops(.instruction(instruction), &turn)
         for index in sessions.sessions(of: instruction.user, upTo: sessions.count(of: instruction.user))
         where sessions[index].dialect == instruction.dialect && sessions[index].root == nil {

@@ -60,7 +60,7 @@ extension Shard {
         if let session = message.excludedSession { unlist(session, from: topic, &turn) }
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: jumpReason(topic))
-            handleMissingOffsets(gap, topic, &turn)
+            skipMissingOffsets(gap, topic, &turn)
         }
         topics[topic].delivered.advance(partition, to: message.offset)
         topics[topic].lastSequence = item.sequence
@@ -180,7 +180,7 @@ extension Shard {
     /// Handles offsets that are missing from a topic's live stream, normally by reporting a gap. For a table, no gap is
     /// reported. There, the missing offsets belong to old row versions that were replaced before they reached this
     /// node.
-    private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+    private func skipMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
         for connection in topics[topic].selective {

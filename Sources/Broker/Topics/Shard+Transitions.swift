@@ -88,7 +88,7 @@ extension Shard {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
             if waitsForTopic == true {
                 wait(for: name, sessionIndex, &turn)
-                presence.outlived(topics[topic].definition, sessions[sessionIndex].participant, &turn)
+                presence.retainAfterDeletion(of: topics[topic].definition, sessions[sessionIndex].participant, &turn)
             }
             if waitsForTopic == false {
                 endFeed(sessionIndex, topic, because: .topicUnknown(name), &turn)

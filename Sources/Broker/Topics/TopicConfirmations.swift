@@ -112,7 +112,7 @@ struct TopicConfirmations {
     }
 
     /// Notes a peer's answer to a probe.
-    mutating func receive(_ progress: RegistryProgress, _ turn: inout Turn) {
+    mutating func recordAnswer(_ progress: RegistryProgress, _ turn: inout Turn) {
         let node = progress.origin.node
         guard let round, progress.probe.id == round.id, case .some(.none) = round.unconfirmed[node] else { return }
         guard progress.isCaughtUp else {

@@ -181,7 +181,7 @@ extension Replication {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
         else { return }
-        _ = lanes[index].told.takeClock(at: turn.now)
+        _ = lanes[index].told.markClockSentIfDue(at: turn.now)
         lanes[index].append(.clock(turn.ledger.wall))
     }
 

@@ -23,7 +23,7 @@ extension Replication {
     /// - Parameter digest: a hash of this node's synced positions. The peer compares it with its own hash to detect
     ///   missing records.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
-        let isPulseDue = lanes[index].takePulse(after: settings.pulseInterval, at: turn.now)
+        let isPulseDue = lanes[index].markPulseSentIfDue(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
@@ -31,7 +31,7 @@ extension Replication {
         sendHighWatermarks(on: index, ledger: turn.ledger)
         let isClockDue =
             lanes[index].version >= WireVersions.clocks
-            && lanes[index].told.takeClock(after: settings.clockInterval, at: turn.now)
+            && lanes[index].told.markClockSentIfDue(after: settings.clockInterval, at: turn.now)
         if isClockDue { sendUnsequenced([.clock(turn.ledger.wall)], on: index, in: &turn) }
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))
@@ -201,7 +201,9 @@ extension Replication {
             }
             lanes[index].push.append(items)
         case .repair(let peer, let boot):
-            guard let index = index(of: peer, boot), let items = lanes[index].reads.receiveRepair(chunk) else { return }
+            guard let index = index(of: peer, boot), let items = lanes[index].reads.makeRepairItems(chunk) else {
+                return
+            }
             lanes[index].push.append(items)
         }
         flush(in: &turn)

@@ -54,7 +54,7 @@ struct Subscriptions {
             return RoostError(.alreadySubscribed, "A queue group on \(topic) needs its own client.")
         }
         subscribers[id] = subscriber
-        attach(id)
+        addToSubscription(id)
         queuedSubscribers.append(id)
         sendQueuedSubscribes(&context)
         return nil
@@ -68,7 +68,7 @@ struct Subscriptions {
         let position = subscriptions[subscriber.topic]?.subscribers.firstIndex(of: id)
         if let position { subscriptions[subscriber.topic]?.subscribers.remove(at: position) }
         context.reportEnd(id, error)
-        if position != nil { afterDetach(subscriber.topic, &context) }
+        if position != nil { subscriberLeft(subscriber.topic, &context) }
     }
 
     mutating func endAll(_ context: inout MachineContext) {
@@ -86,7 +86,7 @@ struct Subscriptions {
         subscribers[id]?.isLive = false
         paused.append(id)
         subscriptions[subscriber.topic]?.subscribers.removeAll { $0 == id }
-        afterDetach(subscriber.topic, &context)
+        subscriberLeft(subscriber.topic, &context)
     }
 
     /// Resumes delivery to a paused subscriber after the application has caught up.
@@ -258,7 +258,7 @@ struct Subscriptions {
         subscriptions[topic]?.subscribers.contains { subscribers[$0]?.hasCursor == true } ?? false
     }
 
-    private mutating func attach(_ id: SubscriberID) {
+    private mutating func addToSubscription(_ id: SubscriberID) {
         guard let subscriber = subscribers[id] else { return }
         let topic = subscriber.topic
         if subscriptions[topic] == nil {
@@ -270,7 +270,7 @@ struct Subscriptions {
     }
 
     /// Updates a subscription after a subscriber has left. Unsubscribes on the node if no subscribers remain.
-    private mutating func afterDetach(_ topic: String, _ context: inout MachineContext) {
+    private mutating func subscriberLeft(_ topic: String, _ context: inout MachineContext) {
         guard let subscription = subscriptions[topic] else { return }
         guard subscription.subscribers.isEmpty else { return resubscribeIfOptionsChanged(topic, &context) }
         subscriptions[topic] = nil
@@ -311,7 +311,7 @@ struct Subscriptions {
         guard let subscriber = subscribers[id] else { return }
         let topic = subscriber.topic
         paused.removeAll { $0 == id }
-        attach(id)
+        addToSubscription(id)
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {

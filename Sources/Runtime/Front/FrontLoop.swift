@@ -358,7 +358,7 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        logReads.finish(id)
+        logReads.jobEnded(id)
         pages.append((id, result))
         if !arePagesDue { processPages() }
     }
@@ -381,7 +381,7 @@ package final class FrontLoop {
     }
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
-        descriptions.finish(id)
+        descriptions.jobEnded(id)
         shard.described(id, result, into: &effects)
         executeEffects()
     }
@@ -410,7 +410,7 @@ package final class FrontLoop {
 
     private func reported(_ result: Result<StatusReport, Refusal>) {
         let now = settings.clock()
-        for id in sharedReport.finish() {
+        for id in sharedReport.reportArrived() {
             shard.reported(id, result, at: now, into: &effects)
             executeEffects()
         }
@@ -517,7 +517,7 @@ package final class FrontLoop {
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
-        presenceLists.finish(id)
+        presenceLists.jobEnded(id)
         presenceInbox.append(.list(id, result))
         processPresence()
     }

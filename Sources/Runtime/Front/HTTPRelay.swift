@@ -92,7 +92,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         self.stream = stream
         let holder = PermitHolder()
         permitHolder = holder
-        shared.http.serve(stream) { holder.finish() }
+        shared.http.serve(stream) { holder.workEnded() }
         stream.activate()
     }
 

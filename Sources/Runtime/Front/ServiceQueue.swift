@@ -44,7 +44,7 @@ struct ServiceQueue {
     }
 
     /// Records that a job has ended, and starts the next one.
-    mutating func finish(_ id: ReadID) {
+    mutating func jobEnded(_ id: ReadID) {
         inFlight[id] = nil
         startWaiting()
     }

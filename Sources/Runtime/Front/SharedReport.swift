@@ -18,7 +18,7 @@ struct SharedReport {
     }
 
     /// Ends the report in flight, and returns the requests that it answers.
-    mutating func finish() -> [ReadID] {
+    mutating func reportArrived() -> [ReadID] {
         defer { current = [] }
         return current
     }

@@ -134,7 +134,7 @@ struct PeerReadsTests {
         let run = AbsentRange(origin: origin, slot: .system, from: 2, to: 3)
         reads.repair(run)
         #expect(reads.nextRepair(byteLimit: 1) == nil)
-        #expect(reads.receiveRepair(chunk(next: 9, isAtEnd: true))?.isEmpty == true)
+        #expect(reads.makeRepairItems(chunk(next: 9, isAtEnd: true))?.isEmpty == true)
         let read = reads.nextRepair(byteLimit: 1)
         #expect(read?.run == run && read?.from == 0)
     }
@@ -144,9 +144,9 @@ struct PeerReadsTests {
         var reads = PeerReads()
         let run = AbsentRange(origin: origin, slot: .system, from: 2, to: 3)
         reads.repair(run)
-        #expect(reads.receiveRepair(chunk(next: 9, isAtEnd: true)) == nil)
+        #expect(reads.makeRepairItems(chunk(next: 9, isAtEnd: true)) == nil)
         #expect(reads.nextRepair(byteLimit: 1)?.run == run)
-        let answer = reads.receiveRepair(chunk(next: 9, isAtEnd: true))
+        let answer = reads.makeRepairItems(chunk(next: 9, isAtEnd: true))
         let items = try #require(answer)
         guard items.count == 1, case .repaired(run) = items[0] else {
             Issue.record("\(items)")

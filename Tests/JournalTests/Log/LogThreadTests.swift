@@ -100,7 +100,7 @@ struct LogThreadTests {
     }
 
     @Test("syncs records without a waiting publisher together with the next urgent one")
-    func patient() throws {
+    func deferredSync() throws {
         var author = Author()
         var settings = LogThread.Settings()
         settings.syncDelay = .seconds(3_600)

@@ -59,7 +59,7 @@ class Publisher:
             name, address = self.nodes[self.turn % len(self.nodes)]
             try:
                 async with connected(address) as socket:
-                    await self._attached(socket, name)
+                    await self._connected(socket, name)
             except (*GONE, Move) as error:
                 self._lost(name, error)
                 self.turn += 1
@@ -69,7 +69,7 @@ class Publisher:
     def close(self):
         self.record.close()
 
-    async def _attached(self, socket, node):
+    async def _connected(self, socket, node):
         self.connection += 1
         sending = asyncio.create_task(self._send(socket))
         receiving = asyncio.create_task(self._receive(socket, node))

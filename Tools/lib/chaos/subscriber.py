@@ -29,7 +29,7 @@ class Subscriber:
                     request = {"id": 1, "method": "subscribe", "attributes": {"topicName": self.filter, "since": since}}
                     await socket.send(json.dumps(request))
                     answer = await asyncio.wait_for(socket.recv(), ANSWER_LIMIT)
-                    self._attached(name, json.loads(answer))
+                    self._connected(name, json.loads(answer))
                     is_first = False
                     async for text in socket:
                         self._take(json.loads(text))
@@ -46,7 +46,7 @@ class Subscriber:
     def close(self):
         self.record.close()
 
-    def _attached(self, node, frame):
+    def _connected(self, node, frame):
         if not frame["ok"]:
             self.record.write(["refused", node, frame["code"], frame["error"]])
             raise Refused

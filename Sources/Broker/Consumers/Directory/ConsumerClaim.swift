@@ -9,7 +9,7 @@ struct ConsumerClaim {
     /// How often a claim retries the nodes that it could not reach.
     static let retry: Duration = .milliseconds(250)
     /// How long a claim waits for a node that appears reachable.
-    private static let patience: Duration = .seconds(3)
+    private static let reachableNodeTimeout: Duration = .seconds(3)
     /// A claim fails if no majority has answered within this time.
     private static let timeout: Duration = .seconds(5)
 
@@ -48,7 +48,9 @@ struct ConsumerClaim {
 
     mutating func inquiryLost(to peer: Origin) { awaited.remove(peer) }
 
-    func awaitsAnswers(at now: MonotonicTime) -> Bool { !awaited.isEmpty && now < startTime + Self.patience }
+    func awaitsAnswers(at now: MonotonicTime) -> Bool {
+        !awaited.isEmpty && now < startTime + Self.reachableNodeTimeout
+    }
 
     func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }
 

@@ -70,8 +70,8 @@ class Subscriptions:
         #: Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight
         #: or queued.
         self._queued_subscribers: dict[Subscriber, None] = {}
-        #: Subscribers that were detached from their subscription because the application reads too slowly. They are
-        #: attached again when the application has caught up.
+        #: Subscribers that were removed from their subscription because the application reads too slowly. They are
+        #: added again when the application has caught up.
         self._paused: dict[Subscriber, None] = {}
         #: Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a
         #: time, because a node may process them in any order, and the last request sets the topic's read position.
@@ -90,7 +90,7 @@ class Subscriptions:
         if (subscription and subscription.group) or (group and is_subscribed):
             return RoostError("ALREADY_SUBSCRIBED", f"A queue group on {topic} needs its own client.")
         subscriber.copies = self._copies
-        self._attach(subscriber)
+        self._add_to_subscription(subscriber)
         self._queued_subscribers[subscriber] = None
         self._send_queued_subscribes()
         return None
@@ -98,18 +98,18 @@ class Subscriptions:
     def remove(self, subscriber: Subscriber, error: RoostError | None = None) -> None:
         """Ends a subscriber. `error` is None if the application unsubscribed."""
         subscription = self._subscriptions.get(subscriber.topic)
-        is_attached = subscription is not None and subscriber in subscription.subscribers
-        if not is_attached and subscriber not in self._paused:
+        is_subscribed = subscription is not None and subscriber in subscription.subscribers
+        if not is_subscribed and subscriber not in self._paused:
             return
         self._paused.pop(subscriber, None)
         subscriber.live = False
         subscriber.is_ended = True
-        if subscription and is_attached:
+        if subscription and is_subscribed:
             del subscription.subscribers[subscriber]
         self._queued_subscribers.pop(subscriber, None)
         self._machine.report_end(subscriber, error)
-        if subscription and is_attached:
-            self._after_detach(subscription)
+        if subscription and is_subscribed:
+            self._subscriber_left(subscription)
 
     def end(self, subscription: ServerSubscription, error: RoostError | None = None) -> None:
         """Ends a subscription and all of its subscribers, without sending an unsubscribe request."""
@@ -136,7 +136,7 @@ class Subscriptions:
         self._paused[subscriber] = None
         subscription = self._subscriptions[subscriber.topic]
         del subscription.subscribers[subscriber]
-        self._after_detach(subscription)
+        self._subscriber_left(subscription)
 
     def unpause(self, subscriber: Subscriber) -> None:
         """Resumes delivery after the reader has caught up."""
@@ -277,7 +277,7 @@ class Subscriptions:
 
     # Requests to the node
 
-    def _attach(self, subscriber: Subscriber) -> ServerSubscription:
+    def _add_to_subscription(self, subscriber: Subscriber) -> ServerSubscription:
         topic = subscriber.topic
         subscription = self._subscriptions.get(topic)
         if not subscription:
@@ -288,7 +288,7 @@ class Subscriptions:
         subscription.subscribers[subscriber] = None
         return subscription
 
-    def _after_detach(self, subscription: ServerSubscription) -> None:
+    def _subscriber_left(self, subscription: ServerSubscription) -> None:
         """Updates a subscription after a subscriber has left. Unsubscribes on the node if no subscribers remain."""
         if subscription.subscribers:
             return self._resubscribe_if_options_changed(subscription)
@@ -325,7 +325,7 @@ class Subscriptions:
     def _start_subscriber(self, subscriber: Subscriber) -> None:
         topic, since = subscriber.topic, subscriber.options.since
         self._paused.pop(subscriber, None)
-        subscription = self._attach(subscriber)
+        subscription = self._add_to_subscription(subscriber)
         if subscriber.has_cursor:
             return self._resume(subscription)
         is_shared = bool(self._overlapping_subscribers(topic))

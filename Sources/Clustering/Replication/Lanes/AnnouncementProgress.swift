@@ -101,7 +101,7 @@ package struct AnnouncementProgress {
 
     /// Returns true if at least `interval` has passed since this node last sent its clock reading. In that case, the
     /// interval starts again, and the caller must send a new reading.
-    package mutating func takeClock(after interval: Duration = .zero, at now: MonotonicTime) -> Bool {
+    package mutating func markClockSentIfDue(after interval: Duration = .zero, at now: MonotonicTime) -> Bool {
         guard now - lastClock >= interval else { return false }
         lastClock = now
         return true

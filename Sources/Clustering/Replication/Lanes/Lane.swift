@@ -80,7 +80,7 @@ struct Lane {
     ///
     /// Heartbeats are sent even on a busy connection. Only a heartbeat tells the peer that this node is missing some of
     /// the peer's announcements, or some records of a third node.
-    mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
+    mutating func markPulseSentIfDue(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
         return true

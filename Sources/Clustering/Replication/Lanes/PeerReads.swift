@@ -113,7 +113,7 @@ package struct PeerReads {
 
     /// Converts a chunk of the log to items that answer the peer's request for lost records. Returns nil if no log read
     /// is running for such a request.
-    package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
+    package mutating func makeRepairItems(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
             // This chunk was read for an old request, and the peer has sent a new request since then. Ignore the chunk:
             // continuing from its end would skip records that the new request needs.

@@ -76,7 +76,7 @@ final class PermitHolder: Sendable {
     }
 
     /// Call this when the work has finished.
-    func finish() {
+    func workEnded() {
         state.withLock { state in
             state.isFinished = true
             state.permit?.end()

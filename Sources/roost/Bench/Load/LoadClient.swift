@@ -156,21 +156,21 @@ struct LoadClient: ~Copyable {
         let now = LoadClock.now
         tally.reads += 1
         tally.bytes += count
-        if connections[index].carry.isEmpty {
+        if connections[index].unparsed.isEmpty {
             let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
             let consumed = try process(bytes, on: index, at: now)
             guard consumed < count, connections[index].descriptor >= 0 else { return }
-            connections[index].carry.append(contentsOf: bytes[consumed...])
+            connections[index].unparsed.append(contentsOf: bytes[consumed...])
         } else {
-            var carry: [UInt8] = []
-            swap(&carry, &connections[index].carry)
-            carry.append(contentsOf: buffer[..<count])
-            let consumed = try carry.withUnsafeBufferPointer { (bytes) throws(CommandFailure) -> Int in
+            var unparsed: [UInt8] = []
+            swap(&unparsed, &connections[index].unparsed)
+            unparsed.append(contentsOf: buffer[..<count])
+            let consumed = try unparsed.withUnsafeBufferPointer { (bytes) throws(CommandFailure) -> Int in
                 try process(UnsafeRawBufferPointer(bytes), on: index, at: now)
             }
             guard connections[index].descriptor >= 0 else { return }
-            carry.removeFirst(consumed)
-            swap(&carry, &connections[index].carry)
+            unparsed.removeFirst(consumed)
+            swap(&unparsed, &connections[index].unparsed)
         }
     }
 

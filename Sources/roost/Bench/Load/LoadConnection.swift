@@ -27,7 +27,7 @@ struct LoadConnection {
     /// The WebSocket handshake while it is in progress.
     var handshake: ClientHandshake?
     /// Received bytes of an incomplete frame or response.
-    var carry: [UInt8] = []
+    var unparsed: [UInt8] = []
     /// The send buffer.
     var outgoing: [UInt8] = []
     /// Whether the poller waits for the socket to become writable.
