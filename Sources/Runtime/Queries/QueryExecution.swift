@@ -10,7 +10,7 @@ final class QueryExecution {
     /// Nil until the worker has prepared the statement.
     private(set) var shape: ResultShape?
     private let process: WorkerProcess
-    private let feeds: [TopicFeed]
+    private let readers: [QueryTopicReader]
     private let source: QuerySource
     private let guardian: QueryGuard
     private let memory: QueryMemory
@@ -26,14 +26,15 @@ final class QueryExecution {
         logger[metadataKey: "user"] = "\(task.user)"
         self.logger = logger
         let through = source.sequence()
-        var feeds: [TopicFeed] = []
+        var readers: [QueryTopicReader] = []
         var assignment = WorkerAssignment(query: task.query, topics: [], settings: service.settings)
         for number in task.topics.indices {
-            let feed = try TopicFeed(topic: number, of: task, through: through, source: source, guardian: guardian)
-            feeds.append(feed)
-            assignment.topics.append(try feed.summary())
+            let reader = try QueryTopicReader(
+                topic: number, of: task, through: through, source: source, guardian: guardian)
+            readers.append(reader)
+            assignment.topics.append(try reader.summary())
         }
-        self.feeds = feeds
+        self.readers = readers
         // A row can grow to three times its size when invalid UTF-8 is repaired.
         process = try WorkerProcess(frameLimit: 4 * service.settings.rowBytes)
         try send(assignment.encoded)
@@ -45,8 +46,8 @@ final class QueryExecution {
         while true {
             switch try receive() {
             case .read(let request):
-                guard feeds.indices.contains(request.topic) else { throw invalidMessage() }
-                try send(feeds[request.topic].read(request))
+                guard readers.indices.contains(request.topic) else { throw invalidMessage() }
+                try send(readers[request.topic].read(request))
             case .reserve(let bytes):
                 let isGranted = memory.reserve(bytes)
                 if isGranted { reserved += bytes }
@@ -63,7 +64,7 @@ final class QueryExecution {
                 }
                 self.shape = shape
             case .report(let report):
-                guard report.readings.count == feeds.count else { throw invalidMessage() }
+                guard report.readings.count == readers.count else { throw invalidMessage() }
                 for (number, reading) in report.readings.enumerated() {
                     guardian.figures.sources[number].messages = reading.messages
                     guardian.figures.sources[number].bytes = reading.bytes
@@ -109,7 +110,7 @@ final class QueryExecution {
 
     /// Records how far a live query has read.
     func finishPass() throws(QueryStop) {
-        for feed in feeds { try feed.finishPass() }
+        for reader in readers { try reader.finishPass() }
     }
 
     /// Throws if the worker has ended while it was waiting. A worker that waits sends nothing.
@@ -120,13 +121,13 @@ final class QueryExecution {
     /// Whether there are new messages since the statement was last executed.
     func hasNewMessages() throws(QueryStop) -> Bool {
         let now = source.sequence()
-        for feed in feeds where try feed.hasNewMessages(through: now) { return true }
+        for reader in readers where try reader.hasNewMessages(through: now) { return true }
         return false
     }
 
     /// Chooses the messages for the next execution of a live query's statement.
     func startPass() {
         let now = source.sequence()
-        for feed in feeds { feed.startPass(through: now, isIncremental: shape?.isIncremental ?? false) }
+        for reader in readers { reader.startPass(through: now, isIncremental: shape?.isIncremental ?? false) }
     }
 }

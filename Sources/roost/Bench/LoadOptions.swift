@@ -118,7 +118,7 @@ struct PacingOptions: ParsableArguments {
         }
     }
 
-    var pacing: Pacing { rate.map(Pacing.rate) ?? .window(inFlight) }
+    var pacing: LoadPacing { rate.map(LoadPacing.rate) ?? .window(inFlight) }
 
     /// The pacing as text for the report.
     var words: String { rate.map { "\($0) a second" } ?? "\(inFlight) in flight" }

@@ -1,7 +1,7 @@
 import WebSocket
 
 /// The pacing of publishes.
-enum Pacing: Equatable, Sendable {
+enum LoadPacing: Equatable, Sendable {
     /// Limits the number of messages in flight. A message is in flight until it has reached all subscribers; then the
     /// next one is published.
     case window(Int)
@@ -20,7 +20,7 @@ extension LoadClient {
     /// Publishes until `end`, then waits for all deliveries. Returns how long publishing took, in seconds.
     ///
     /// Gives up if no message arrives for the duration of `settings.timeout`. The missing messages then count as lost.
-    mutating func run(_ pacing: Pacing, until end: LoadEnd) throws(CommandFailure) -> Double {
+    mutating func run(_ pacing: LoadPacing, until end: LoadEnd) throws(CommandFailure) -> Double {
         let began = LoadClock.now
         var run = RunProgress(pacing, end, began)
         var progress = (deliveries: ledger.deliveries, at: began)
@@ -77,7 +77,7 @@ extension LoadClient {
 
 /// The progress of a benchmark run.
 private struct RunProgress {
-    let pacing: Pacing
+    let pacing: LoadPacing
     /// The number of published messages.
     var sent = 0
     /// When the next message is due; only for a fixed rate.
@@ -87,7 +87,7 @@ private struct RunProgress {
     private let end: LoadEnd
     private let last: UInt64
 
-    init(_ pacing: Pacing, _ end: LoadEnd, _ began: UInt64) {
+    init(_ pacing: LoadPacing, _ end: LoadEnd, _ began: UInt64) {
         self.pacing = pacing
         self.end = end
         due = began

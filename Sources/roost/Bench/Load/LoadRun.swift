@@ -23,7 +23,7 @@ struct LoadRun {
     }
 
     /// Connects all clients, warms up, measures, and waits for all deliveries.
-    func measure(_ pacing: Pacing, words: String, warmUp: Double, until end: LoadEnd) throws(CommandFailure)
+    func measure(_ pacing: LoadPacing, words: String, warmUp: Double, until end: LoadEnd) throws(CommandFailure)
         -> LoadReport
     {
         var report = report
@@ -110,7 +110,7 @@ struct LoadRun {
     }
 }
 
-extension Pacing {
+extension LoadPacing {
     /// The maximum number of in-flight messages that the ``DeliveryLedger`` must be able to track.
     fileprivate var window: Int { if case .window(let window) = self { window } else { 1 << 16 } }
 }

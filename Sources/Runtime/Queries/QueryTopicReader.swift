@@ -6,7 +6,7 @@ import Model
 ///
 /// Messages are ordered by time. If messages have the same time, the identity of the node process that wrote each one
 /// breaks the tie.
-final class TopicFeed {
+final class QueryTopicReader {
     private let definition: TopicDefinition
     /// The index of the topic in the query's statistics.
     private let number: Int
