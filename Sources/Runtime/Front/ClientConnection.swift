@@ -3,6 +3,16 @@ import Dialects
 import Model
 import NIOCore
 
+/// How far a client's connection is from being closed.
+package enum ConnectionStage: Sendable {
+    case open
+    /// A close frame has been sent or is about to be. Further messages are ignored.
+    case closing
+    /// Neither side sends anything more. The connection closes once the last bytes are sent.
+    case ending
+    case closed
+}
+
 /// A client's connection. It reads from a ``BareSocket``, or is the last handler of a channel. It receives live
 /// messages through the ``Hub``. Confined to its loop.
 ///
@@ -25,7 +35,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
-    var stage = Stage.open
+    var stage = ConnectionStage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
     /// Nil once the socket has closed. The session can last a little longer: see ``hasPostponedWork``.
@@ -47,15 +57,6 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// subscriptions are active. This way, the client is already subscribed when its connection opens, and cannot miss
     /// a message.
     private(set) var isOutputHeld = false
-
-    enum Stage {
-        case open
-        /// A close frame has been sent or is about to be. Further messages are ignored.
-        case closing
-        /// Neither side sends anything more. The connection closes once the last bytes are sent.
-        case ending
-        case closed
-    }
 
     init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
         self.dialect = dialect

@@ -1,5 +1,4 @@
 import Broker
-import DequeModule
 import Dialects
 import Model
 import NIOCore
@@ -12,50 +11,24 @@ import WebSocket
 /// replies exceed a limit.
 ///
 /// Input is decoded in short steps. If the loop has no time for the next step, the rest of the input is postponed, and
-/// the connection waits for its turn in the ``InputScheduler``.
+/// the connection waits for its turn in the ``InputScheduler``. ``ClientInput`` holds the state for these decisions.
 class DuplexConnection: ClientConnection, ScheduledInput {
+    private typealias Input = ClientInput<(connection: ConnectionID, request: Request)>
+
     /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
     /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
     /// values.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
-    /// Bytes of replies written while the connection was congested.
-    private var unreadReplies = 0
-    /// Whether the broker has asked this connection to stop reading from the client.
-    private(set) var isHeld = false
+    private var input = Input()
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
-    private var isPausedByDialect = false
-    /// Whether reading from this client is paused because too many replies wait to be forwarded. This happens when the
-    /// client answers other clients' requests faster than the node's control plane can forward the replies. See
-    /// ``QueuedReplies``.
-    private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
-    /// Requests that wait until the loop has served its other clients. This happens after a request has changed topics
-    /// that have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
-    private var postponedRequests = Deque<(connection: ConnectionID, request: Request)>()
-    /// Closes the connection after the postponed requests; nil unless the client's input has ended behind them.
-    private var postponedClose: (() -> Void)?
-    /// The maximum number of postponed requests that are submitted together.
-    private static let resumedAtOnce = 256
-    /// The approximate memory of a postponed request without its content, in bytes.
-    private static let requestBytes = MemoryLayout<Request>.stride + 128
-    /// The size of the messages that the postponed requests came from, in bytes.
-    private var postponedContentBytes = 0
-    /// Received bytes that are not decoded yet; never empty. These are at most two reads, or what the kernel had
-    /// buffered when the client closed the socket.
-    private var postponedInput: ByteBuffer?
-    /// Whether ``receive(_:)`` is running. It holds input that is neither decoded nor postponed yet.
-    private var isReceiving = false
-    /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
-    private var isScheduled = false
-    /// Whether the connection pauses because the client has sent many ``NoOpMessages``, or because its next request
-    /// must wait for earlier changes to topics.
-    private var isResting = false
+    /// How long the connection pauses when the client has sent many ``NoOpMessages``.
     private static let restTime = TimeAmount.milliseconds(2)
     /// The time that the connection's turns in the ``InputScheduler`` have taken.
     var usage = RecentUsage()
@@ -72,10 +45,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         branches = nil
     }
 
-    override var heldBytes: Int {
-        super.heldBytes + (postponedInput?.capacity ?? 0) + postponedRequests.count * Self.requestBytes
-            + postponedContentBytes
-    }
+    override var heldBytes: Int { super.heldBytes + input.heldBytes }
 
     // MARK: Input
 
@@ -85,56 +55,48 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
         loop.counters[.bytesReceived] += UInt64(bytes.count)
-        guard postponedInput == nil else {
-            postponedInput?.writeBytes(bytes)
+        guard !input.hasPostponedBytes else {
+            input.postpone(bytes: bytes)
             // Pausing costs system calls, so it starts only with the second read.
             return setReading(false)
         }
         var rest = bytes
-        isReceiving = true
-        defer { isReceiving = false }
-        while !rest.isEmpty, mayDecode, let count = loop.input.runImmediately({ decode(rest) }) {
+        input.readStarted()
+        defer { input.readEnded() }
+        while !rest.isEmpty, input.mayDecode(on: status), let count = loop.input.runImmediately({ decode(rest) }) {
             rest = UnsafeRawBufferPointer(rebasing: rest[count...])
         }
         guard !rest.isEmpty, stage != .closed else { return }
-        postponedInput = ByteBuffer(bytes: rest)
+        input.postpone(bytes: rest)
         scheduleTurn()
     }
 
-    private var mayDecode: Bool {
-        guard stage != .closed, !hasPostponedRequests, !isResting else { return false }
-        guard stage == .open else { return true }
-        return !awaitsControlPlane && (transport == nil || !(hasTooManyUnreadReplies || isPausedByDialect))
-    }
+    private var status: Input.Connection { Input.Connection(stage, hasSocket: transport != nil) }
 
-    override var hasPostponedWork: Bool {
-        postponedInput != nil || hasPostponedRequests || (isReceiving && stage == .open)
-    }
+    override var hasPostponedWork: Bool { input.hasWork(on: status) }
 
-    /// Asks for a turn if postponed work can continue, or if the session must end.
     private func scheduleTurn() {
-        guard !isScheduled, stage != .closed else { return }
-        guard hasPostponedRequests ? !isResting : (postponedInput == nil ? transport == nil : mayDecode) else { return }
-        isScheduled = true
-        loop.input.enqueue(self, waitingBytes: (postponedInput?.readableBytes ?? 0) + postponedContentBytes)
+        if let waitingBytes = input.requestTurn(on: status) { loop.input.enqueue(self, waitingBytes: waitingBytes) }
     }
 
     /// Does one step of the postponed work. Call ``endTurn()`` next.
     func takeTurn() {
-        if transport == nil, stage != .open { postponedInput = nil }
-        if hasPostponedRequests {
-            resumeRequests()
-        } else if mayDecode, let input = postponedInput {
-            let count = input.withUnsafeReadableBytes { decode($0) }
-            postponedInput?.moveReaderIndex(forwardBy: count)
-            if postponedInput?.readableBytes == 0 { postponedInput = nil }
+        switch input.nextStep(on: status) {
+        case .submitRequests:
+            execute(input.removeNextRequests(), mayPostpone: true)
+            let close = input.requestsSubmitted()
+            close?()
+        case .decode(let bytes):
+            let count = bytes.withUnsafeReadableBytes { decode($0) }
+            input.markDecoded(count)
+        case nil: break
         }
         if transport == nil, stage != .closed, !hasPostponedWork { disconnected() }
     }
 
     /// Asks for another turn, or resumes reading.
     func endTurn() {
-        isScheduled = false
+        input.endTurn()
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
@@ -151,15 +113,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     override func finishPostponedWork() { scheduleTurn() }
 
     override func discardPostponedWork() {
-        (postponedInput, postponedRequests, postponedContentBytes) = (nil, [], 0)
-        postponedClose = nil
+        input.discardWork()
         if transport == nil, stage != .closed { disconnected() }
     }
 
     private func rest(for time: TimeAmount) {
-        isResting = true
+        input.pause(for: .rest)
         loop.eventLoop.assumeIsolated().scheduleTask(in: time) {
-            self.isResting = false
+            self.input.endPause(for: .rest)
             self.scheduleTurn()
         }
     }
@@ -169,11 +130,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Submits the requests, or queues them behind the postponed ones.
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
-        if hasPostponedRequests {
-            postponedRequests += requests
+        if input.hasPostponedRequests {
+            input.postpone(requests: requests)
         } else {
             execute(requests, mayPostpone: mayPostpone)
-            if hasPostponedRequests { scheduleTurn() }
+            if input.hasPostponedRequests { scheduleTurn() }
         }
         requests = []
     }
@@ -189,7 +150,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
         }
         submit(&requests, mayPostpone: true)
-        if hasPostponedRequests { postponedContentBytes = size }
+        input.setContentBytes(size)
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
@@ -203,36 +164,26 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     func submitLast(_ requests: inout [(connection: ConnectionID, request: Request)], then close: @escaping () -> Void)
     {
         submit(&requests, mayPostpone: true)
-        if hasPostponedRequests { postponedClose = close } else { close() }
+        if input.hasPostponedRequests { input.postpone(close: close) } else { close() }
     }
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
-        if hasPostponedRequests { postponedRequests += requests } else { super.submitDialectRequests(requests) }
+        if input.hasPostponedRequests {
+            input.postpone(requests: requests)
+        } else {
+            super.submitDialectRequests(requests)
+        }
     }
-
-    private var hasPostponedRequests: Bool { !postponedRequests.isEmpty || postponedClose != nil }
 
     private func submitPostponedRequests() {
-        guard hasPostponedRequests else { return }
-        postponedContentBytes = 0
-        execute(Array(exchange(&postponedRequests, with: [])), mayPostpone: false)
-    }
-
-    private func resumeRequests() {
-        let next = Array(postponedRequests.prefix(Self.resumedAtOnce))
-        postponedRequests.removeFirst(next.count)
-        execute(next, mayPostpone: true)
-        guard postponedRequests.isEmpty else { return }
-        // A new queue releases the memory.
-        (postponedRequests, postponedContentBytes) = ([], 0)
-        postponedClose.take()?()
+        if input.hasPostponedRequests { execute(input.removeAllRequests(), mayPostpone: false) }
     }
 
     private func execute(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
             loop.submit(requests) { remaining in
-                postponedRequests.prepend(contentsOf: remaining)
+                input.requeue(remaining)
                 if remaining.count == requests.count { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
@@ -242,14 +193,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     private func awaitControlPlane() {
-        guard !awaitsControlPlane, stage == .open, let connection else { return }
-        awaitsControlPlane = true
+        guard !input.isPaused(for: .controlPlane), stage == .open, let connection else { return }
+        input.pause(for: .controlPlane)
         setReading(false)
         loop.services.afterSending { [port = loop.port] in
             port.run { loop in
                 loop.queuedReplies = QueuedReplies()
                 guard let client = loop.client(connection) as? DuplexConnection else { return }
-                client.awaitsControlPlane = false
+                client.input.endPause(for: .controlPlane)
                 if client.stage == .open { client.setReading(client.mayRead) }
             }
         }
@@ -301,7 +252,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             close(code: code, reason)
         case .logIn(let user, let password, let reference): logIn(user: user, password: password, reference)
         case .setReading(let isReading):
-            isPausedByDialect = !isReading
+            if isReading { input.endPause(for: .dialect) } else { input.pause(for: .dialect) }
             setReading(mayRead)
         case .updateEncoding: form = loop.index(of: loop.forms[Int(form)].with(dialect.encoding))
         case .wake(let delay):
@@ -403,34 +354,35 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Adds `bytes` to the count of reply bytes that a congested client has not read yet. If the count exceeds
     /// `unreadReplyLimit`, stops reading from the client.
     func countUnread(_ bytes: Int) {
-        unreadReplies += bytes
-        if hasTooManyUnreadReplies { setReading(false) }
+        input.countUnreadReplies(bytes, limit: loop.settings.unreadReplyLimit)
+        if input.isPaused(for: .unreadReplies) { setReading(false) }
     }
 
-    var hasTooManyUnreadReplies: Bool { unreadReplies > loop.settings.unreadReplyLimit }
+    /// Whether the broker has asked this connection to stop reading from the client.
+    var isHeld: Bool { input.isPaused(for: .broker) }
 
     /// Whether the node may read from the client's socket.
-    var mayRead: Bool { !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving && !hasTooManyUnreadReplies }
+    private var mayRead: Bool { input.mayRead && !isMoving }
 
     override func hasRoom() {
         let wasReading = mayRead
-        unreadReplies = 0
+        input.markRepliesRead()
         if !wasReading { setReading(mayRead) }
     }
 
     override func pauseReading() {
-        isHeld = true
+        input.pause(for: .broker)
         if stage == .open { setReading(false) }
     }
 
     override func resumeReading() {
-        isHeld = false
+        input.endPause(for: .broker)
         if stage == .open, mayRead { setReading(true) }
     }
 
     /// Pauses or resumes reading. Postponed input goes first: ``endTurn()`` resumes reading when none is left.
     func setReading(_ isReading: Bool) {
-        if !isReading || postponedInput == nil { transport?.setReading(isReading) }
+        if !isReading || !input.hasPostponedBytes { transport?.setReading(isReading) }
         scheduleTurn()
     }
 

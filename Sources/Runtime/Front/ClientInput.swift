@@ -1,0 +1,197 @@
+import DequeModule
+import NIOCore
+
+/// The state of one client's input: the bytes and requests that wait, and the reasons why the input is paused.
+///
+/// It decides when a ``DuplexConnection`` may read, decode, and take a turn in the ``InputScheduler``. It performs no
+/// I/O. Postponed requests always go before postponed bytes, and both go before new input.
+package struct ClientInput<Request> {
+    /// The reasons to pause a client's input. Each one starts and ends independently of the others.
+    package struct Pauses: OptionSet, Sendable {
+        package let rawValue: UInt8
+
+        package init(rawValue: UInt8) { self.rawValue = rawValue }
+
+        /// The broker has asked to stop reading from the client. Bytes that were already read are still decoded.
+        package static var broker: Self { Self(rawValue: 1) }
+        /// The protocol adapter has asked to stop reading from the client.
+        package static var dialect: Self { Self(rawValue: 2) }
+        /// The client answers other clients' requests faster than the node's control plane can forward the replies.
+        /// See ``QueuedReplies``.
+        package static var controlPlane: Self { Self(rawValue: 4) }
+        /// The client does not read its replies.
+        package static var unreadReplies: Self { Self(rawValue: 8) }
+        /// The client has sent many ``NoOpMessages``, or its next request must wait for earlier changes to topics. This
+        /// short pause stops decoding and submitting, but not reading.
+        package static var rest: Self { Self(rawValue: 16) }
+    }
+
+    /// The facts about the connection on which the decisions depend.
+    package struct Connection: Sendable {
+        let stage: ConnectionStage
+        let hasSocket: Bool
+
+        package init(_ stage: ConnectionStage, hasSocket: Bool) {
+            self.stage = stage
+            self.hasSocket = hasSocket
+        }
+    }
+
+    /// The work of one turn.
+    package enum Step: Equatable {
+        /// Submit the result of ``removeNextRequests()``.
+        case submitRequests
+        /// Decode the start of these bytes, and then call ``markDecoded(_:)``.
+        case decode(ByteBuffer)
+    }
+
+    /// The maximum number of postponed requests that are submitted in one turn.
+    package static var requestsPerTurn: Int { 256 }
+    /// The approximate memory of a postponed request without its content, in bytes.
+    private static var requestBytes: Int { MemoryLayout<Request>.stride + 120 }
+
+    /// Received bytes that are not decoded yet; never empty. These are at most two reads, or what the kernel had
+    /// buffered when the client closed the socket.
+    private var bytes: ByteBuffer?
+    /// Requests that wait until the loop has served its other clients. This happens after a request has changed topics
+    /// that have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
+    private var requests = Deque<Request>()
+    /// Closes the connection after the postponed requests; nil unless the client's input has ended behind them.
+    private var close: (() -> Void)?
+    /// The size of the messages that the postponed requests came from, in bytes.
+    private var contentBytes = 0
+    /// Bytes of replies written while the connection was congested.
+    private var unreadReplyBytes = 0
+    private var pauses: Pauses = []
+    /// Whether the connection is decoding a read. The rest of that read is neither decoded nor postponed yet.
+    private var isInRead = false
+    /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
+    private var isScheduled = false
+
+    package init() {}
+
+    /// The approximate memory of the postponed bytes and requests, in bytes.
+    package var heldBytes: Int { (bytes?.capacity ?? 0) + requests.count * Self.requestBytes + contentBytes }
+
+    // MARK: Pauses
+
+    package func isPaused(for reason: Pauses) -> Bool { pauses.contains(reason) }
+
+    package mutating func pause(for reason: Pauses) { pauses.insert(reason) }
+
+    package mutating func endPause(for reason: Pauses) { pauses.remove(reason) }
+
+    /// Counts reply bytes that a congested client has not read yet. Pauses the input if the total exceeds `limit`.
+    package mutating func countUnreadReplies(_ count: Int, limit: Int) {
+        unreadReplyBytes += count
+        if unreadReplyBytes > limit { pause(for: .unreadReplies) }
+    }
+
+    package mutating func markRepliesRead() {
+        unreadReplyBytes = 0
+        endPause(for: .unreadReplies)
+    }
+
+    /// Whether no pause forbids reading from the socket.
+    package var mayRead: Bool { pauses.subtracting(.rest).isEmpty }
+
+    package func mayDecode(on connection: Connection) -> Bool {
+        guard connection.stage != .closed, !hasPostponedRequests, !isPaused(for: .rest) else { return false }
+        // A closing connection must still find the client's close frame.
+        guard connection.stage == .open else { return true }
+        // A client whose socket has closed cannot read or acknowledge anything, so do not wait for that.
+        return pauses.isDisjoint(
+            with: connection.hasSocket ? [.controlPlane, .dialect, .unreadReplies] : .controlPlane)
+    }
+
+    // MARK: Bytes
+
+    package var hasPostponedBytes: Bool { bytes != nil }
+
+    package mutating func readStarted() { isInRead = true }
+
+    package mutating func readEnded() { isInRead = false }
+
+    /// Keeps received bytes for a later turn, behind those that already wait.
+    package mutating func postpone(bytes received: UnsafeRawBufferPointer) {
+        guard !received.isEmpty else { return }
+        if bytes == nil { bytes = ByteBuffer(bytes: received) } else { bytes?.writeBytes(received) }
+    }
+
+    /// Drops the first `count` postponed bytes. Does nothing if they were discarded in the meantime.
+    package mutating func markDecoded(_ count: Int) {
+        bytes?.moveReaderIndex(forwardBy: count)
+        if bytes?.readableBytes == 0 { bytes = nil }
+    }
+
+    // MARK: Requests
+
+    /// Whether requests wait, or the close that follows them.
+    package var hasPostponedRequests: Bool { !requests.isEmpty || close != nil }
+
+    /// Queues requests behind the postponed ones.
+    package mutating func postpone(requests later: [Request]) { requests += later }
+
+    /// Keeps the action that closes the connection until the postponed requests are executed.
+    package mutating func postpone(close action: @escaping () -> Void) { close = action }
+
+    /// Puts requests that the broker has not executed back at the front of the queue.
+    package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
+
+    /// Records the size of the messages that the postponed requests came from, if any are postponed.
+    package mutating func setContentBytes(_ count: Int) {
+        if hasPostponedRequests { contentBytes = count }
+    }
+
+    /// Removes the requests of one turn. Call ``requestsSubmitted()`` after submitting them.
+    package mutating func removeNextRequests() -> [Request] {
+        let next = Array(requests.prefix(Self.requestsPerTurn))
+        requests.removeFirst(next.count)
+        return next
+    }
+
+    /// If no request is left, frees the memory of the queue and returns the postponed close, which the caller must run.
+    package mutating func requestsSubmitted() -> (() -> Void)? {
+        guard requests.isEmpty else { return nil }
+        (requests, contentBytes) = ([], 0)
+        return close.take()
+    }
+
+    package mutating func removeAllRequests() -> [Request] {
+        contentBytes = 0
+        return Array(exchange(&requests, with: []))
+    }
+
+    // MARK: Turns
+
+    /// Whether the session must stay open even if the socket closes.
+    package func hasWork(on connection: Connection) -> Bool {
+        hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
+    }
+
+    /// Asks for a turn if postponed work can continue, or if the session must end.
+    ///
+    /// - Returns: the number of waiting bytes; nil if the connection needs no turn or already has one.
+    package mutating func requestTurn(on connection: Connection) -> Int? {
+        guard !isScheduled, connection.stage != .closed else { return nil }
+        if hasPostponedRequests {
+            guard !isPaused(for: .rest) else { return nil }
+        } else {
+            guard hasPostponedBytes ? mayDecode(on: connection) : !connection.hasSocket else { return nil }
+        }
+        isScheduled = true
+        return (bytes?.readableBytes ?? 0) + contentBytes
+    }
+
+    /// Returns the work for this turn; nil if none can be done now.
+    package mutating func nextStep(on connection: Connection) -> Step? {
+        if !connection.hasSocket, connection.stage != .open { bytes = nil }
+        if hasPostponedRequests { return .submitRequests }
+        return mayDecode(on: connection) ? bytes.map(Step.decode) : nil
+    }
+
+    package mutating func endTurn() { isScheduled = false }
+
+    /// Drops the postponed bytes and requests.
+    package mutating func discardWork() { (bytes, requests, close, contentBytes) = (nil, [], nil, 0) }
+}
