@@ -5,9 +5,9 @@ import Model
 /// A consumer takes new messages as they arrive (the live stream) while its delivery window has room. If a message
 /// arrives while the window is full, the consumer falls behind in that topic. It later reads the missed messages from
 /// the log. If it is behind in several topics, it reads one page from each in turn.
-struct ConsumerReader {
+package struct ConsumerReader {
     /// Why a read from the log was started.
-    enum Purpose {
+    package enum Purpose {
         case backlog(TopicName)
         /// Loads the messages for deliveries that were restored from the consumer's record.
         case deliveries([PendingDelivery])
@@ -41,19 +41,19 @@ struct ConsumerReader {
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
 
-    init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
+    package init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
 
     var isReading: Bool { running != nil }
 
-    var nextTopic: TopicName? { turns.isEmpty ? nil : turns.first { _ in true } }
+    package var nextTopic: TopicName? { turns.isEmpty ? nil : turns.first { _ in true } }
 
-    func isBehind(in topic: TopicName) -> Bool { !backlogs.isEmpty && backlogs[topic] != nil }
+    package func isBehind(in topic: TopicName) -> Bool { !backlogs.isEmpty && backlogs[topic] != nil }
 
-    func hasRead(_ offset: UInt64, of partition: Partition, in topic: TopicName) -> Bool {
+    package func hasRead(_ offset: UInt64, of partition: Partition, in topic: TopicName) -> Bool {
         !cursors.isEmpty && offset <= cursors[topic]?[partition] ?? 0
     }
 
-    mutating func restore(_ cursors: [TopicName: Cursor], after sequence: UInt64, at now: MonotonicTime) {
+    package mutating func restore(_ cursors: [TopicName: Cursor], after sequence: UInt64, at now: MonotonicTime) {
         openedAfter = sequence
         (self.cursors, waitsUntil) = (cursors, now + ConsumerLimits.replicationWait)
     }
@@ -79,19 +79,19 @@ struct ConsumerReader {
     }
 
     /// Queues a topic to be read from the log, starting at the consumer's cursor.
-    mutating func catchUp(in topic: TopicName) {
+    package mutating func catchUp(in topic: TopicName) {
         guard backlogs[topic] == nil else { return }
         backlogs[topic] = Backlog(after: 0)
         turns.append(topic)
     }
 
-    mutating func park(_ topic: TopicName) {
+    package mutating func park(_ topic: TopicName) {
         if turns.remove(topic) { parked.append(topic) }
     }
 
     /// Call this when a message was removed from the delivery window without being delivered. Moves the cursor back, so
     /// that the message is read again. Reading the topic pauses until ``unpark(_:)`` or ``unparkAll()`` is called.
-    mutating func rewind(before delivery: PendingDelivery) {
+    package mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         cursors[topic]?.rewind(delivery.partition, before: delivery.offset)
         if case .backlog(topic)? = running?.purpose { running = nil }
@@ -104,7 +104,7 @@ struct ConsumerReader {
         if parked.remove(topic) { turns.append(topic) }
     }
 
-    mutating func unparkAll() {
+    package mutating func unparkAll() {
         for topic in parked { turns.append(topic) }
         parked = ArrivalList()
     }
@@ -141,10 +141,10 @@ struct ConsumerReader {
             cursor: cursors[name] ?? Cursor(), after: backlogs[name]!.after, through: topics.deliveredThrough)
     }
 
-    mutating func readStarted(_ id: ReadID, for purpose: Purpose) { running = (id, purpose) }
+    package mutating func readStarted(_ id: ReadID, for purpose: Purpose) { running = (id, purpose) }
 
     /// Ends a read from the log and returns why it was started; nil if its result is no longer needed.
-    mutating func readEnded(_ id: ReadID) -> Purpose? {
+    package mutating func readEnded(_ id: ReadID) -> Purpose? {
         guard running?.id == id else { return nil }
         return running.take()?.purpose
     }

@@ -2,9 +2,9 @@ import Model
 
 /// Decides when a consumer stores its progress. Only one save is in flight at a time. Changes that happen during a save
 /// go into the next save.
-struct ConsumerSaves {
+package struct ConsumerSaves {
     /// An action to run once a save has been replicated.
-    enum Action {
+    package enum Action {
         case reply(ConsumerReply, RequestReference)
         /// Allows the exactly-once deliveries up to this serial number to be sent.
         case send(through: UInt64)
@@ -31,28 +31,28 @@ struct ConsumerSaves {
     private var lastSize = 0
     private var earliest = MonotonicTime.zero
 
-    init(of id: ConsumerID, isEnabled: Bool) { (self.id, self.isEnabled) = (id, isEnabled) }
+    package init(of id: ConsumerID, isEnabled: Bool) { (self.id, self.isEnabled) = (id, isEnabled) }
 
     var isInFlight: Bool { inFlight != nil }
 
     /// The requests whose replies are still waiting for a save.
-    var requests: [RequestReference] {
+    package var requests: [RequestReference] {
         ((inFlight ?? []) + waiting).compactMap { if case .reply(_, let request) = $0 { request } else { nil } }
     }
 
     /// Schedules a delayed save. Use it for progress that does not have to be stored at once.
-    mutating func noteProgress(_ turn: inout Turn) {
+    package mutating func noteProgress(_ turn: inout Turn) {
         guard isEnabled, dueAt == .distantFuture else { return }
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
     }
 
     /// Schedules a save for the end of the current batch of inputs. The save of a large record may be delayed further.
-    mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
+    package mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
         if let action { waiting.append(action) }
         schedule(at: turn.now.monotonic, &turn)
     }
 
-    mutating func started(size: Int, through serial: UInt64, at now: MonotonicTime) {
+    package mutating func started(size: Int, through serial: UInt64, at now: MonotonicTime) {
         earliest = now + Self.spacing * (size >> 16)
         (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
     }
@@ -63,14 +63,14 @@ struct ConsumerSaves {
     }
 
     /// Notes that the current save has been replicated. Returns the actions that were waiting for it.
-    mutating func succeeded(_ turn: inout Turn) -> [Action] {
+    package mutating func succeeded(_ turn: inout Turn) -> [Action] {
         turn.schedule(.consumer(id, .save), at: dueAt)
         return inFlight.take() ?? []
     }
 
     /// Notes that the current save has failed, and schedules another attempt. Returns the requests that must be
     /// refused.
-    mutating func failed(_ turn: inout Turn) -> [RequestReference] {
+    package mutating func failed(_ turn: inout Turn) -> [RequestReference] {
         var (refused, kept): ([RequestReference], [Action]) = ([], [])
         for action in inFlight.take() ?? [] {
             switch action {

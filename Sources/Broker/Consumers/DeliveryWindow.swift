@@ -3,7 +3,7 @@ import Model
 
 /// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
-struct DeliveryWindow {
+package struct DeliveryWindow {
     /// The maximum number of deliveries that are stored in the consumer's record. The window itself can exceed this
     /// number in only two cases: `enqueue` commands have added messages, or the window belongs to a group with many
     /// users.
@@ -31,17 +31,17 @@ struct DeliveryWindow {
     /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
     /// A lower bound for the time at which the next delivery in flight times out.
-    private(set) var nextTimeout = MonotonicTime.distantFuture
+    package private(set) var nextTimeout = MonotonicTime.distantFuture
 
-    init(size: Int, of key: ConsumerKey) {
+    package init(size: Int, of key: ConsumerKey) {
         self.size = min(max(1, size), ConsumerLimits.window)
         shares = key.isGroup ? UserShares(isWildcard: key.isWildcardGroup) : nil
     }
 
-    var lastNumber: UInt16 { last.number }
+    package var lastNumber: UInt16 { last.number }
 
     /// The delivery to send next.
-    var next: PendingDelivery? { queue.first.flatMap { deliveries[$0] } }
+    package var next: PendingDelivery? { queue.first.flatMap { deliveries[$0] } }
 
     var hasQueued: Bool { !queue.isEmpty }
 
@@ -50,7 +50,7 @@ struct DeliveryWindow {
 
     /// Whether the window has room to send another delivery. Always true for a group's dispatcher, which checks each
     /// user separately with ``hasRoom(for:)``.
-    var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
+    package var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
@@ -73,7 +73,7 @@ struct DeliveryWindow {
     func contains(_ id: PendingDelivery.ID) -> Bool { deliveries[id.number]?.id == id }
 
     /// Queues a delivery under the next free number.
-    mutating func append(_ delivery: PendingDelivery) {
+    package mutating func append(_ delivery: PendingDelivery) {
         repeat { last.number &+= 1 } while last.number == 0 || deliveries[last.number] != nil
         insert(delivery, as: last.number)
     }
@@ -93,7 +93,8 @@ struct DeliveryWindow {
     ///
     /// - Parameter user: the user of the group member that gets the delivery. The delivery counts towards this user's
     ///   share of the window.
-    mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil) {
+    package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
+    {
         let number = queue.removeFirst()
         deliveries[number]!.markSent(until: deadline, to: member, of: user)
         let size = deliveries[number]!.size
@@ -104,7 +105,7 @@ struct DeliveryWindow {
     }
 
     @discardableResult
-    mutating func remove(_ number: UInt16) -> PendingDelivery? {
+    package mutating func remove(_ number: UInt16) -> PendingDelivery? {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
         if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
             queue.remove(at: index)
@@ -129,7 +130,7 @@ struct DeliveryWindow {
     /// Puts a delivery that is in flight back into the queue, at its original place.
     ///
     /// - Parameter wasDeclined: true if the last attempt never reached a client.
-    mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
+    package mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
         deliveries[number]!.deadline = nil
         deliveries[number]!.member = nil
@@ -148,7 +149,7 @@ struct DeliveryWindow {
     }
 
     /// Returns the deliveries whose deadline has passed. The caller must requeue or remove them.
-    mutating func overdueDeliveries(at now: MonotonicTime) -> [PendingDelivery] {
+    package mutating func overdueDeliveries(at now: MonotonicTime) -> [PendingDelivery] {
         nextTimeout = deliveries.values.lazy.compactMap(\.deadline).filter { $0 > now }.min() ?? .distantFuture
         return inFlight { $0.deadline! <= now }
     }
@@ -202,7 +203,7 @@ struct DeliveryWindow {
     /// The deliveries to store, in order. If this consumer is a group member, messages from the group are left out,
     /// because the group stores them. If this consumer is a group's dispatcher, the result can have more than
     /// ``storedLimit`` entries.
-    var stored: [PendingDelivery] {
+    package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
         let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
@@ -212,7 +213,7 @@ struct DeliveryWindow {
     mutating func markSaved(through serial: UInt64) { savedThrough = max(savedThrough, serial) }
 
     /// Queues stored deliveries under their old numbers. Their messages must be loaded before they can be sent.
-    mutating func restore(_ stored: [PendingDelivery], lastNumber: UInt16) {
+    package mutating func restore(_ stored: [PendingDelivery], lastNumber: UInt16) {
         for var delivery in stored where deliveries[delivery.id.number] == nil {
             delivery.wasAssigned = true
             insert(delivery, as: delivery.id.number)
@@ -242,8 +243,8 @@ struct DeliveryWindow {
 }
 
 /// A message in a consumer's window.
-struct PendingDelivery {
-    struct ID: Equatable {
+package struct PendingDelivery {
+    package struct ID: Equatable {
         var number: UInt16 = 0
         /// The delivery's sequence number in its window. Unlike the 16-bit number that the client sees, a serial is
         /// never reused.
@@ -262,7 +263,7 @@ struct PendingDelivery {
     var id = ID()
     let topic: TopicName
     let partition: Partition
-    let offset: UInt64
+    package let offset: UInt64
     let guarantee: DeliveryGuarantee
     /// The message to deliver. It is nil after a resume, and after it was freed to save memory.
     fileprivate(set) var item: Sequenced?
@@ -286,7 +287,7 @@ struct PendingDelivery {
     /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
     var assignment: ConsumerMessage.Assignment?
 
-    init(topic: TopicName, partition: Partition, offset: UInt64, guarantee: DeliveryGuarantee) {
+    package init(topic: TopicName, partition: Partition, offset: UInt64, guarantee: DeliveryGuarantee) {
         (self.topic, self.partition, self.offset, self.guarantee) = (topic, partition, offset, guarantee)
     }
 

@@ -1,7 +1,7 @@
 import Model
 
 /// The kinds of work that a shard does at a limited rate. Each kind has its own ``PacedQueue``.
-enum PacedWork {
+package enum PacedWork {
     /// Announcing the subscriber counts of ordinary topics.
     case ordinaryCounts
     /// Announcing the subscriber counts of system topics. These counts have their own queue, so that anonymous clients
@@ -29,7 +29,7 @@ enum PacedWork {
 /// Limits the rate of one kind of work. While the rate is below the limit, the work for each element is done at once.
 /// Otherwise, elements wait in a FIFO queue that ignores duplicates. The queue has no size limit, so the caller must
 /// bound the number of distinct elements.
-struct PacedQueue<Element: Hashable> {
+package struct PacedQueue<Element: Hashable> {
     /// How much work can be done at once after a quiet period.
     private static var burst: Int { 2_000 }
     /// The time between two batches of waiting elements.
@@ -40,7 +40,7 @@ struct PacedQueue<Element: Hashable> {
     private var waiting = ArrivalList<Element>()
 
     /// - Parameter loops: the number of event loops of the node.
-    init(_ work: PacedWork, loops: Int) {
+    package init(_ work: PacedWork, loops: Int) {
         self.work = work
         bucket = TokenBucket(burst: Self.burst, perSecond: work.perSecond(loops: loops), at: .zero)
     }
@@ -48,7 +48,7 @@ struct PacedQueue<Element: Hashable> {
     func contains(_ element: Element) -> Bool { waiting.contains(element) }
 
     /// Returns true if the caller must do the work for an element now. Otherwise, the element waits for ``next(_:)``.
-    mutating func admit(_ element: Element, _ turn: inout Turn) -> Bool {
+    package mutating func admit(_ element: Element, _ turn: inout Turn) -> Bool {
         if waiting.isEmpty, acquire(&turn) { return true }
         waiting.append(element)
         return false
@@ -56,7 +56,7 @@ struct PacedQueue<Element: Hashable> {
 
     /// Removes and returns the oldest element if the rate allows it. When the deadline of this queue is due, call this
     /// method until it returns nil.
-    mutating func next(_ turn: inout Turn) -> Element? {
+    package mutating func next(_ turn: inout Turn) -> Element? {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
     }
 
@@ -75,7 +75,7 @@ struct PacedQueue<Element: Hashable> {
 
     /// Removes an element. Returns whether it was waiting.
     @discardableResult
-    mutating func remove(_ element: Element) -> Bool { waiting.remove(element) }
+    package mutating func remove(_ element: Element) -> Bool { waiting.remove(element) }
 
     /// Takes a token. If there is none, schedules the next batch and returns false.
     private mutating func acquire(_ turn: inout Turn) -> Bool {

@@ -5,7 +5,7 @@ import Model
 ///
 /// The jobs of one session run in order, and the sessions are served round-robin. If a job has more topics than one
 /// turn can process, it continues in a later turn.
-struct TopicWork {
+package struct TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
@@ -13,7 +13,7 @@ struct TopicWork {
     /// topics in such replies, its next wildcard subscription waits until the client has read them.
     static let unreadTopicLimit = 4_096
 
-    enum Job {
+    package enum Job {
         /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
         /// the job has already processed.
         case start(SubscribeTask.ID, after: TopicName? = nil)
@@ -31,7 +31,7 @@ struct TopicWork {
 
     /// The work that remains after an unsubscribe request has removed its subscriptions: the session may have to stop
     /// following some topics.
-    struct Leaving {
+    package struct Leaving {
         let filters: [TopicFilter]
         let reference: RequestReference
         var topics: LeftTopics
@@ -46,7 +46,7 @@ struct TopicWork {
     }
 
     /// The remaining work of rechecking a session's read permissions.
-    struct AccessCheck {
+    package struct AccessCheck {
         /// The topics that still have to be checked. Initially, these are all topics that the session follows.
         var followed: ArraySlice<TopicIndex>
         /// Whether the check also looks for newly readable topics that match the session's wildcards, and follows them.
@@ -77,31 +77,31 @@ struct TopicWork {
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
 
-    init(topicsPerTurn: Int) {
+    package init(topicsPerTurn: Int) {
         precondition(topicsPerTurn > 0, "a turn must be able to look at a topic")
         self.topicsPerTurn = topicsPerTurn
         left = topicsPerTurn
     }
 
     /// Whether this iteration of the event loop has processed its maximum number of topics.
-    var isExhausted: Bool { left <= 0 }
+    package var isExhausted: Bool { left <= 0 }
 
-    func isBusy(with connection: ConnectionID) -> Bool { jobs[connection] != nil }
+    package func isBusy(with connection: ConnectionID) -> Bool { jobs[connection] != nil }
 
-    mutating func resetBudget() {
+    package mutating func resetBudget() {
         left = topicsPerTurn
         isScheduled = false
     }
 
     /// Whether the caller must schedule another round of jobs, in a later iteration of the event loop.
-    mutating func needsTurn() -> Bool {
+    package mutating func needsTurn() -> Bool {
         guard !isScheduled, isExhausted || !turns.isEmpty else { return false }
         isScheduled = true
         return true
     }
 
     /// Subtracts `count` topics from the work limit for this iteration of the event loop.
-    mutating func spend(_ count: Int) { left -= count }
+    package mutating func spend(_ count: Int) { left -= count }
 
     /// How many more topics can be processed in this iteration of the event loop, if each counts as `cost` topics.
     /// Rounds up, so that every job makes progress.
@@ -111,7 +111,7 @@ struct TopicWork {
     mutating func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
 
     /// Adds a job to the end of its session's queue.
-    mutating func append(_ job: Job, of connection: ConnectionID) {
+    package mutating func append(_ job: Job, of connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         jobs[connection, default: Deque()].append(job)
     }
@@ -121,7 +121,7 @@ struct TopicWork {
     /// The check is split into two jobs. The first job stops following the topics that the session may no longer read.
     /// This job goes to the front of the queue, so that a client cannot delay a revocation by sending many requests.
     /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
-    mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
+    package mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         var followed = followed
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
@@ -143,7 +143,7 @@ struct TopicWork {
     mutating func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.
-    mutating func next() -> (connection: ConnectionID, job: Job)? {
+    package mutating func next() -> (connection: ConnectionID, job: Job)? {
         while let connection = turns.popFirst() {
             if let job = jobs[connection]?.popFirst() { return (connection, job) }
         }
@@ -151,14 +151,14 @@ struct TopicWork {
     }
 
     /// Called after a job has run. `rest` is the part of it that is not done yet.
-    mutating func end(for connection: ConnectionID, rest: Job?) {
+    package mutating func end(for connection: ConnectionID, rest: Job?) {
         guard jobs[connection] != nil else { return }
         if let rest { jobs[connection]!.prepend(rest) }
         if jobs[connection]!.isEmpty { jobs[connection] = nil } else { turns.append(connection) }
     }
 
     /// Removes the jobs of a closed session.
-    mutating func forget(_ connection: ConnectionID) {
+    package mutating func forget(_ connection: ConnectionID) {
         jobs[connection] = nil
         activations[connection] = nil
         postponed[connection] = nil
@@ -180,13 +180,13 @@ struct TopicWork {
     }
 
     /// Puts a job back at the front of its session's queue, and pauses the session's jobs until its congestion ends.
-    mutating func suspend(_ job: Job, of connection: ConnectionID) {
+    package mutating func suspend(_ job: Job, of connection: ConnectionID) {
         jobs[connection, default: Deque()].prepend(job)
         suspended.insert(connection)
     }
 
     /// Called when a session is no longer congested.
-    mutating func drained(_ connection: ConnectionID) {
+    package mutating func drained(_ connection: ConnectionID) {
         unreadTopics[connection] = nil
         if suspended.remove(connection) != nil { turns.append(connection) }
     }

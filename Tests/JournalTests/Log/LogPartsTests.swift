@@ -168,3 +168,23 @@ struct CompactionProgressTests {
         #expect(progress.checkpoint == "c")
     }
 }
+
+@Suite("The disk reserve")
+struct DiskReserveTests {
+    @Test("is released once, and counts the disk as full until twice its size is free")
+    func refill() throws {
+        let storage = MemoryStorage()
+        var reserve = DiskReserve(size: 8_192)
+        try reserve.open(in: storage)
+        #expect(storage.size == 8_192 && !reserve.isShortOfSpace)
+        let releases = [try reserve.release(in: storage), try reserve.release(in: storage)]
+        #expect(releases == [true, false] && storage.size == 0)
+        storage.capacity = 5_000
+        try reserve.refill(in: storage)
+        #expect(storage.size == 4_096 && reserve.isShortOfSpace)
+        storage.capacity = 4_096 + 2 * 8_192
+        try reserve.refill(in: storage)
+        #expect(try storage.size(of: Log.reserveFileName) == 8_192)
+        #expect(!reserve.isShortOfSpace)
+    }
+}

@@ -9,7 +9,7 @@ import Model
 /// - It writes its identity file when it starts.
 ///
 /// These writes may use the reserve. Messages must not use it.
-struct DiskReserve: Sendable {
+package struct DiskReserve: Sendable {
     static let fileName = "reserve.roost"
     private static let draft = fileName + ".part"
     /// The smallest useful reserve, in bytes.
@@ -21,9 +21,9 @@ struct DiskReserve: Sendable {
     private var held = 0
     /// Whether the disk is considered full. The flag stays set until there is room for the whole reserve and for new
     /// messages.
-    private(set) var isShortOfSpace = false
+    package private(set) var isShortOfSpace = false
 
-    init(size: Int) {
+    package init(size: Int) {
         self.size = size
     }
 
@@ -31,7 +31,7 @@ struct DiskReserve: Sendable {
     mutating func markDiskFull() { isShortOfSpace = true }
 
     /// Frees the reserved space. Returns false if there was none.
-    mutating func release(in storage: any Storage) throws(StorageError) -> Bool {
+    package mutating func release(in storage: any Storage) throws(StorageError) -> Bool {
         isShortOfSpace = true
         guard held > 0 else { return false }
         held = 0
@@ -40,7 +40,7 @@ struct DiskReserve: Sendable {
     }
 
     /// Opens the existing reserve file, or creates it.
-    mutating func open(in storage: any Storage) throws(StorageError) {
+    package mutating func open(in storage: any Storage) throws(StorageError) {
         guard size > 0 else { return }
         size = min(size, try storage.diskSize() / 8)
         do { held = try storage.size(of: Self.fileName) } catch StorageError.missing {}
@@ -52,7 +52,7 @@ struct DiskReserve: Sendable {
     ///
     /// The disk counts as full until it has room for the reserve (``size`` bytes) and the same amount again for new
     /// messages. Until then, the log keeps a smaller reserve if there is room for one.
-    mutating func refill(in storage: any Storage) throws(StorageError) {
+    package mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShortOfSpace else { return }
         guard size >= Self.minimum else {
             isShortOfSpace = false

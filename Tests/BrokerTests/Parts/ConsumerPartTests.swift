@@ -1,0 +1,115 @@
+import Broker
+import Model
+import Testing
+
+private let partition = Partition(origin: TestLedger.origin(1), generation: 1)
+
+private func delivery(_ offset: UInt64, in name: String = "a") -> PendingDelivery {
+    PendingDelivery(topic: topic(name), partition: partition, offset: offset, guarantee: .atLeastOnce)
+}
+
+@Suite("The delivery window of a consumer")
+struct DeliveryWindowTests {
+    private var window = DeliveryWindow(size: 2, of: .exclusive(user: [], name: []))
+
+    /// Sends deliveries while the window is open, and returns their offsets. Offset n times out after n seconds.
+    private mutating func send() -> [UInt64] {
+        var offsets: [UInt64] = []
+        while window.isOpen, let next = window.next {
+            offsets.append(next.offset)
+            window.markNextSent(until: .after(.seconds(next.offset)))
+        }
+        return offsets
+    }
+
+    @Test("limits the deliveries in flight")
+    mutating func limit() {
+        for offset: UInt64 in 1...4 { window.append(delivery(offset)) }
+        let first = send()
+        window.remove(2)
+        let second = send()
+        #expect(first == [1, 2] && second == [3])
+    }
+
+    @Test("sends an overdue delivery again before newer ones")
+    mutating func timeout() {
+        for offset: UInt64 in 1...3 { window.append(delivery(offset)) }
+        _ = send()
+        let overdue = window.overdueDeliveries(at: .after(.seconds(1)))
+        #expect(overdue.map(\.offset) == [1] && window.nextTimeout == .after(.seconds(2)))
+        window.requeue(1)
+        let again = send()
+        #expect(again == [1])
+    }
+
+    @Test("skips 0 and the numbers in use when its numbers wrap around")
+    mutating func numbers() {
+        var earlier = window
+        earlier.append(delivery(1))
+        window.restore(earlier.stored, lastNumber: .max)
+        window.append(delivery(2))
+        #expect(window.lastNumber == 2 && window.stored.map(\.offset) == [1, 2])
+    }
+}
+
+@Suite("The saves of a consumer")
+struct ConsumerSavesTests {
+    private var saves = ConsumerSaves(of: 1, isEnabled: true)
+    private var turn = Turn()
+
+    @Test("are delayed unless something waits for them")
+    mutating func delay() {
+        saves.noteProgress(&turn)
+        #expect(turn.nextDeadline == .after(.seconds(1)))
+        saves.saveSoon(&turn)
+        #expect(turn.nextDeadline == .zero)
+    }
+
+    @Test("run one at a time, with a pause after a large record")
+    mutating func oneAtATime() {
+        saves.started(size: 128 << 10, through: 0, at: .zero)
+        saves.saveSoon(then: .reply(.done, .named("1")), &turn)
+        #expect(turn.nextDeadline == .distantFuture)
+        _ = saves.succeeded(&turn)
+        #expect(turn.nextDeadline == .after(.milliseconds(50)) && saves.requests.count == 1)
+    }
+
+    @Test("refuse only the requests of a failed save, and are tried again")
+    mutating func failure() {
+        saves.saveSoon(then: .reply(.done, .named("1")), &turn)
+        saves.started(size: 100, through: 0, at: .zero)
+        saves.saveSoon(then: .reply(.done, .named("2")), &turn)
+        let refused = saves.failed(&turn)
+        #expect(refused.map(\.id) == [Array("1".utf8)] && saves.requests.map(\.id) == [Array("2".utf8)])
+        #expect(turn.nextDeadline == .after(.seconds(1)))
+    }
+}
+
+@Suite("The reader of a consumer")
+struct ConsumerReaderTests {
+    private var reader = ConsumerReader(keepsCursors: true)
+
+    @Test("skips a parked topic, which then goes to the end of the queue")
+    mutating func parking() {
+        for name in ["a", "b"] { reader.catchUp(in: topic(name)) }
+        reader.park(topic("a"))
+        #expect(reader.nextTopic == topic("b") && reader.isBehind(in: topic("a")))
+        reader.unparkAll()
+        #expect(reader.nextTopic == topic("b"))
+        reader.park(topic("b"))
+        #expect(reader.nextTopic == topic("a"))
+    }
+
+    @Test("reads a message again after a rewind, and ignores the read that was running")
+    mutating func rewinding() {
+        var cursor = Cursor()
+        cursor.advance(partition, to: 5)
+        reader.restore([topic("a"): cursor], after: 0, at: .zero)
+        reader.catchUp(in: topic("a"))
+        reader.readStarted(ReadID(rawValue: 1), for: .backlog(topic("a")))
+        reader.rewind(before: delivery(4))
+        let isIgnored = reader.readEnded(ReadID(rawValue: 1)) == nil
+        #expect(isIgnored && reader.nextTopic == nil)
+        #expect(reader.hasRead(3, of: partition, in: topic("a")) && !reader.hasRead(4, of: partition, in: topic("a")))
+    }
+}
