@@ -30,7 +30,7 @@ extension Shard {
         if hasBacklog, name == .consumers { directory?.load(topics, &turn) }
         for consumer in consumers.reading(name) {
             for match in consumer.subscriptions.matching(name) {
-                subscriptionUpdates += 1
+                topicWork.updates.add(1)
                 holdInterest(in: match.id.filter, for: consumer, &turn)
             }
             if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) { consumer.reader.catchUp(in: name) }
@@ -42,7 +42,7 @@ extension Shard {
     func removeConsumers(ofDeleted name: TopicName) {
         if name == .consumers { directory?.tableDeleted() }
         for consumer in consumers.reading(name) {
-            subscriptionUpdates += 1
+            topicWork.updates.add(1)
             consumer.window.requeueSetAside(of: name)
             consumers.groups[consumer.key]?.stopWaiting(name)
             consumer.reader.forget(name, &topics)

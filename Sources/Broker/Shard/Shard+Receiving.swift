@@ -22,7 +22,7 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         applyTopicChanges(&turn)
-        subscriptionUpdates = 0
+        topicWork.updates.batchStarted()
         var publishes = PublishBatch()
         var count = 0
         for (connection, request) in requests {
@@ -39,18 +39,18 @@ extension Shard {
             }
         }
         sequence(&publishes, &turn)
-        updatesSincePause += subscriptionUpdates
+        topicWork.updates.batchEnded()
         return count
     }
 
     /// Whether changes to topics must wait until the loop has served its sockets and has called ``loopPaused()``.
-    package var needsPause: Bool { updatesSincePause > settings.subscriptionUpdatesPerTurn }
+    package var needsPause: Bool { topicWork.updates.sincePause > settings.subscriptionUpdatesPerTurn }
 
     /// Called when the loop has served its sockets.
-    package func loopPaused() { updatesSincePause = 0 }
+    package func loopPaused() { topicWork.updates.loopPaused() }
 
     private func mustPostpone(_ command: Command) -> Bool {
-        if subscriptionUpdates > settings.subscriptionUpdatesPerTurn { return true }
+        if topicWork.updates.inBatch > settings.subscriptionUpdatesPerTurn { return true }
         return (needsPause || ledger.hasTopicChangeBacklog) && mayChangeTopic(command)
     }
 

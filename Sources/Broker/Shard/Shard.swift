@@ -25,10 +25,6 @@ package final class Shard {
     var subscriptions: Subscriptions
     /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
-    /// The number of subscriptions that changes to topics have updated during the current batch of requests.
-    var subscriptionUpdates = 0
-    /// The sum of `subscriptionUpdates` for the batches since ``loopPaused()``.
-    var updatesSincePause = 0
     var rowDeletions: RowDeletions
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements

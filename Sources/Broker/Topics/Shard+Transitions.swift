@@ -12,7 +12,7 @@ extension Shard {
     /// Applies a record's change to the definition of a topic.
     func apply(_ transition: TopicTransition, _ turn: inout Turn) {
         let known = topics[transition.name]?.definition
-        subscriptionUpdates += topics[transition.name]?.followerCount ?? 0
+        topicWork.updates.add(topics[transition.name]?.followerCount ?? 0)
         if let known, let after = transition.after, known.generation == after.generation {
             return change(to: after, &turn)
         }
@@ -113,7 +113,7 @@ extension Shard {
         var filters: [ConnectionID: [TopicFilter]] = [:]
         for (filter, subscribers) in subscriptions.wildcards(matching: name) {
             for connection in subscribers {
-                subscriptionUpdates += 1
+                topicWork.updates.add(1)
                 if filters[connection] == nil { connections.append(connection) }
                 filters[connection, default: []].append(filter)
             }
