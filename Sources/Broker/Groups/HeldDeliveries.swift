@@ -4,7 +4,7 @@ import Model
 ///
 /// A delivery travels as a peer message, so it can overtake a change that its origin made earlier, such as making the
 /// topic private. It waits here until this node has that change.
-struct HeldDeliveries {
+package struct HeldDeliveries {
     /// The maximum number of deliveries that wait on one event loop.
     static let countLimit = 4_096
     /// No delivery is added while the waiting ones have this many bytes.
@@ -14,7 +14,7 @@ struct HeldDeliveries {
     /// The time between two checks of whether the changes have arrived.
     static let checkInterval: Duration = .milliseconds(1)
 
-    enum Delivery {
+    package enum Delivery {
         case queueGroup(GroupDelivery)
         case consumerGroup(ConsumerID, ConsumerKey, ConsumerMessage.Assignment, Record, isRedelivery: Bool)
 
@@ -26,29 +26,36 @@ struct HeldDeliveries {
         }
     }
 
-    struct Entry {
+    package struct Entry {
         let delivery: Delivery
-        let deadline: MonotonicTime
+        package let deadline: MonotonicTime
+
+        package init(delivery: Delivery, deadline: MonotonicTime) {
+            self.delivery = delivery
+            self.deadline = deadline
+        }
     }
 
     /// In the order of arrival.
     private var entries: [Entry] = []
     private var bytes = 0
     /// The origins of the waiting records.
-    private(set) var origins: Set<Origin> = []
+    package private(set) var origins: Set<Origin> = []
 
-    var isEmpty: Bool { entries.isEmpty }
+    package init() {}
 
-    var isFull: Bool { entries.count >= Self.countLimit || bytes >= Self.byteLimit }
+    package var isEmpty: Bool { entries.isEmpty }
 
-    mutating func append(_ entry: Entry) {
+    package var isFull: Bool { entries.count >= Self.countLimit || bytes >= Self.byteLimit }
+
+    package mutating func append(_ entry: Entry) {
         entries.append(entry)
         bytes += entry.delivery.record.payloadCount
         origins.insert(entry.delivery.record.origin)
     }
 
     /// Removes and returns the deliveries that match, in the order of arrival.
-    mutating func remove(where matches: (Entry) -> Bool) -> [Delivery] {
+    package mutating func remove(where matches: (Entry) -> Bool) -> [Delivery] {
         guard !isEmpty else { return [] }
         let all = entries
         self = HeldDeliveries()

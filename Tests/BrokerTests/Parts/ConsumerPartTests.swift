@@ -113,3 +113,31 @@ struct ConsumerReaderTests {
         #expect(reader.hasRead(3, of: partition, in: topic("a")) && !reader.hasRead(4, of: partition, in: topic("a")))
     }
 }
+
+@Suite("The write budget of the consumer directory")
+struct WriteBudgetTests {
+    @Test("charges only large records, to their own user, and pays the debt off over time")
+    func debt() {
+        var budget = WriteBudget()
+        for _ in 0..<10_000 { budget.charge(4_096, to: "bob", at: .zero) }
+        for _ in 0..<6 { budget.charge(4_096 + (4 << 20), to: "alice", at: .zero) }
+        #expect(budget.debt(of: "alice", at: .zero) == .seconds(2) && budget.debt(of: "bob", at: .zero) == .zero)
+        #expect(budget.debt(of: "alice", at: .after(.seconds(2))) == .zero)
+    }
+}
+
+@Suite("The review queue of the consumer directory")
+struct ReviewQueueTests {
+    @Test("returns a limited number of consumers at a time, and a delayed one when it is due")
+    func portions() {
+        var (queue, turn) = (ReviewQueue(), Turn())
+        let keys = (0...UInt8(130)).map { ConsumerKey.exclusive(user: [], name: [$0]) }
+        queue.schedule(keys[0], after: .seconds(1), &turn)
+        for key in keys.dropFirst() { queue.append(key, &turn) }
+        let portions = (0..<2).map { _ in queue.removeDue(&turn) }
+        #expect(portions == [Array(keys[1...128]), Array(keys[129...])] && turn.nextDeadline == .after(.seconds(1)))
+        var later = Turn(after: .seconds(1))
+        let delayed = queue.removeDue(&later)
+        #expect(delayed == [keys[0]])
+    }
+}

@@ -125,32 +125,33 @@ struct QueueGroupsTests {
     }
 }
 
+private func groupDelivery(_ number: UInt64, from origin: UInt64 = 2) -> GroupDelivery {
+    let key = GroupKey(topic: topic("work"), name: "g", acknowledges: true)
+    let message = Message(
+        topic: key.topic, generation: 1, offset: number, event: "e", key: nil, publisher: "", source: "",
+        messageID: nil, expiry: nil, payload: Array("1".utf8))
+    let origin = TestLedger.origin(origin)
+    let record = Record(
+        origin: origin, slot: .system, position: number, time: HybridTime(milliseconds: 1), seen: 0,
+        body: .message(message))
+    return GroupDelivery(
+        id: DeliveryID(origin: origin, loop: 0, number: number), connection: .number(1), session: "s1", key: key,
+        attempt: 1, item: Sequenced(sequence: 0, record: record))
+}
+
 @Suite("The memberships of a loop's connections")
 struct GroupMembershipsTests {
     private let key = GroupKey(topic: topic("work"), name: "g", acknowledges: true)
-
-    private func work(_ number: UInt64, from origin: UInt64 = 2) -> GroupDelivery {
-        let message = Message(
-            topic: key.topic, generation: 1, offset: number, event: "e", key: nil, publisher: "", source: "",
-            messageID: nil, expiry: nil, payload: Array("1".utf8))
-        let origin = TestLedger.origin(origin)
-        let record = Record(
-            origin: origin, slot: .system, position: number, time: HybridTime(milliseconds: 1), seen: 0,
-            body: .message(message))
-        return GroupDelivery(
-            id: DeliveryID(origin: origin, loop: 0, number: number), connection: .number(1), session: "s1", key: key,
-            attempt: 1, item: Sequenced(sequence: 0, record: record))
-    }
 
     @Test("accept messages once they are live, and settle those that are acknowledged")
     func acknowledge() {
         var memberships = GroupMemberships(settings: ShardSettings(), location: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
-        #expect(!memberships.accepts(work(1)))
+        #expect(!memberships.accepts(groupDelivery(1)))
         memberships.activate(in: key.topic, .number(1), heads: nil)
-        #expect(memberships.accepts(work(1)))
-        let number = memberships.add(work(1), &turn)
+        #expect(memberships.accepts(groupDelivery(1)))
+        let number = memberships.add(groupDelivery(1), &turn)
         memberships.acknowledge(number, .named("1"), Participant(2), &turn)
         #expect(turn.words.last?.hasPrefix("2 refused INVALID_MESSAGE") == true, "the number is another connection's")
         memberships.acknowledge(number, .named("1"), Participant(1), &turn)
@@ -165,11 +166,29 @@ struct GroupMembershipsTests {
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         memberships.activate(in: key.topic, .number(1), heads: nil)
-        let (kept, lost) = (memberships.add(work(1), &turn), memberships.add(work(1, from: 3), &turn))
+        let (kept, lost) = (memberships.add(groupDelivery(1), &turn), memberships.add(groupDelivery(1, from: 3), &turn))
         memberships.forgetDeliveries(ofRunsExcept: [TestLedger.origin(2)])
         memberships.acknowledge(lost, .named("1"), Participant(1), &turn)
         memberships.acknowledge(kept, .named("2"), Participant(1), &turn)
         #expect(turn.words.last == "1 acknowledged" && turn.words.count == 4)
+    }
+}
+
+@Suite("Deliveries that wait for changes to topics")
+struct HeldDeliveriesTests {
+    @Test("are limited, and keep their order and their origins when some are removed")
+    func removal() {
+        var held = HeldDeliveries()
+        for number: UInt64 in 1...4_096 {
+            let delivery = groupDelivery(number, from: number <= 2 ? 2 : 3)
+            held.append(HeldDeliveries.Entry(delivery: .queueGroup(delivery), deadline: .after(.seconds(number))))
+        }
+        #expect(held.isFull && held.origins.count == 2)
+        let numbers = held.remove { $0.deadline <= .after(.seconds(2)) }.map { delivery -> UInt64? in
+            guard case .queueGroup(let work) = delivery else { return nil }
+            return work.item.record.position
+        }
+        #expect(numbers == [1, 2] && !held.isFull && held.origins == [TestLedger.origin(3)])
     }
 }
 

@@ -2,7 +2,7 @@ import Model
 
 /// The consumers whose records the directory must review, now or later. The work is spread over several iterations of
 /// the event loop, because a failed node can leave many consumers behind.
-struct ReviewQueue {
+package struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
     /// If at least this many ``ConsumerClaim``s are running, the directory postpones the cleanup of consumers that a
@@ -14,7 +14,9 @@ struct ReviewQueue {
     private var wakeAt = MonotonicTime.distantFuture
     private var takeoversAt = MonotonicTime.zero
 
-    mutating func append(_ key: ConsumerKey, _ turn: inout Turn) {
+    package init() {}
+
+    package mutating func append(_ key: ConsumerKey, _ turn: inout Turn) {
         later.cancel(key)
         due.append(key)
         wakeSoon(&turn)
@@ -22,13 +24,13 @@ struct ReviewQueue {
 
     mutating func wakeSoon(_ turn: inout Turn) { wake(at: turn.now.monotonic + Self.pause, &turn) }
 
-    mutating func schedule(_ key: ConsumerKey, after delay: Duration, _ turn: inout Turn) {
+    package mutating func schedule(_ key: ConsumerKey, after delay: Duration, _ turn: inout Turn) {
         later.schedule(key, at: turn.now.monotonic + delay)
         wake(at: later.next, &turn)
     }
 
     /// Removes and returns the consumers to review now.
-    mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
+    package mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
         for key in later.removeDue(at: turn.now.monotonic) { due.append(key) }
         let keys = Array(due.prefix(Self.reviewsPerTurn))
         for key in keys { due.remove(key) }

@@ -4,7 +4,7 @@ import Model
 ///
 /// A tiny request can make every node store a whole record. So each user has a token bucket of bytes. A write is
 /// charged even if the bucket is empty. The user is then in *debt*, and the caller slows the user down.
-struct WriteBudget {
+package struct WriteBudget {
     /// The first `freeBytes` bytes of each record are not charged, so ordinary consumers are never slowed down.
     static let freeBytes = 4_096
     private static let bytesPerSecond = 4 << 20
@@ -18,13 +18,15 @@ struct WriteBudget {
     private var fullAt: [String: MonotonicTime] = [:]
     private var cleanupCount = cleanupMinimum
 
+    package init() {}
+
     /// How long it takes until a user's debt is paid off; zero if there is none.
-    func debt(of user: String, at now: MonotonicTime) -> Duration {
+    package func debt(of user: String, at now: MonotonicTime) -> Duration {
         fullAt[user].map { max(.zero, $0 - now - Self.burst) } ?? .zero
     }
 
     /// Charges a user for a record of `size` bytes.
-    mutating func charge(_ size: Int, to user: String, at now: MonotonicTime) {
+    package mutating func charge(_ size: Int, to user: String, at now: MonotonicTime) {
         guard size > Self.freeBytes else { return }
         if fullAt.count >= cleanupCount {
             fullAt = fullAt.filter { $0.value > now }
