@@ -220,6 +220,23 @@ def test_a_user_cannot_take_over_a_channel_of_a_namespace(nodes, name):
         user.create(f"unconfigured:{name}", permission=127 << 7)
 
 
+def test_a_client_cannot_create_a_public_topic_if_topics_are_private_by_default(tmp_path, raw):
+    configuration = copy.deepcopy(CONFIGURATION)
+    configuration["channel"]["without_namespace"]["allow_publish_for_client"] = True
+    settings = 'permission: owner\ntopics:\n  "open/#": {permission: everybody}\n'
+    with Cluster(1, *flags(tmp_path, configuration), *auth_flags(tmp_path, settings), token=ADMIN) as (node,):
+        eve = raw(node, "eve")
+        assert eve.ask("subscribe", channel="user/ann/inbox") == 103
+        assert eve.ask("publish", channel="user/ann/inbox", data=1) == 103
+        with live(node, token("ann", ["user"])) as ann:
+            ann.create("user/ann/inbox")
+        assert eve.ask("subscribe", channel="user/ann/inbox") == 103
+        publish(node, "news", 1)
+        for channel in ("news", "open/news", "small:news", "dialog#ann,eve"):
+            assert "epoch" in eve.ask("subscribe", channel=channel), channel
+        assert "epoch" in eve.ask("subscribe", channel="signed", token=signed("eve", channel="signed"))
+
+
 def test_a_subscription_token_does_not_get_the_default_role(guarded, raw):
     assert "client" in raw(guarded, additional_headers={"Authorization": f"Bearer {token('eve', None)}"}).ask("connect")
     headers = {"Authorization": f"Bearer {token('eve', None, channel='a')}"}

@@ -12,6 +12,8 @@ struct CentrifugoChannel {
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
+    /// Whether the name has neither a namespace nor a restriction to users, so that it looks like any other topic's.
+    private let isPlain: Bool
 
     /// The maximum length of a name in bytes.
     private static let nameLimit = 255
@@ -53,6 +55,7 @@ struct CentrifugoChannel {
         } else {
             users = nil
         }
+        isPlain = prefix.isEmpty && users == nil
     }
 
     static func escapingDollar(in name: String) -> String {
@@ -91,24 +94,30 @@ struct CentrifugoChannel {
 
     /// Returns the settings for the channel's topic. The topic is created when the channel is first used.
     ///
-    /// - Parameter isOwnedByUser: whether the user who first uses the channel becomes the topic's owner. Pass true only
-    ///   if the user's role allows creating topics, because an owner can deny access to other users.
-    func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
+    /// - Parameters:
+    ///   - isOwnedByUser: whether the user who first uses the channel becomes the topic's owner. Pass true only if the
+    ///     user's role allows creating topics, because an owner can deny access to other users.
+    ///   - isNamedByBackend: whether the channel's name comes from a token or from the server API.
+    func topicDefaults(isOwnedByUser: Bool, isNamedByBackend: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
-        if !isOwnedByUser { (defaults.owner, defaults.permission) = (CentrifugoSettings.serverUser, .standard) }
+        guard !isOwnedByUser else { return defaults }
+        defaults.owner = CentrifugoSettings.serverUser
+        // A client can choose a plain name that another application is about to use for a private topic. So such a
+        // topic gets the node's default permissions.
+        if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }
 
     func publish(
-        _ data: CentrifugoData?, headers: [MessageHeader], _ settings: CentrifugoSettings
+        _ data: CentrifugoData?, headers: [MessageHeader], isFromBackend: Bool, _ settings: CentrifugoSettings
     ) throws(CentrifugoError) -> Command.Publish {
         guard let data else { throw CentrifugoError(.badRequest, "\"data\" is missing") }
         var publish = Command.Publish(topic: topic, payload: data.bytes, acknowledgement: settings.acknowledgement)
         publish.contentType = data.type
         publish.acceptsMemoryTopic = true
-        publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles)
+        publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles, isNamedByBackend: isFromBackend)
         publish.headers = headers
         if topic.isShortened { publish.headers.append(MessageHeader(name: Self.nameHeader, value: Array(name.utf8))) }
         return publish

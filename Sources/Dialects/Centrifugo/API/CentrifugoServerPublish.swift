@@ -66,7 +66,7 @@ struct CentrifugoServerPublish {
     }
 
     private func send(to channel: CentrifugoChannel) throws -> Progress {
-        var publish = try channel.publish(data, headers: headers, settings)
+        var publish = try channel.publish(data, headers: headers, isFromBackend: true, settings)
         publish.publisher = CentrifugoSettings.serverUser
         publish.messageID = idempotencyKey.isEmpty ? nil : idempotencyKey
         return CentrifugoCall.ask(.publish(publish)) { reply in

@@ -159,7 +159,7 @@ package final class CentrifugoConversation: Dialect {
             try require(.publish, in: channel)
             let info = CentrifugoInfo(connection: identity.info, channel: subscriptions[topic]?.grant?.info)
             let header = MessageHeader(name: CentrifugoPublication.infoHeader, value: info.json)
-            let publish = try channel.publish(data, headers: [header], identity.settings)
+            let publish = try channel.publish(data, headers: [header], isFromBackend: false, identity.settings)
             outbox.request(.publish(publish), for: .confirm(id: id, .field("publish", 8, .message([]))))
         case .query(let query):
             let command = try query.command(in: channel)

@@ -88,7 +88,8 @@ struct CentrifugoSubscription {
         var subscribe = Command.Subscribe(filters: [TopicFilter(channel.topic)])
         subscribe.conditions = filter.map { [.headers($0)] } ?? []
         let isOwnedByUser = identity.settings.usesRoles && grant == nil
-        subscribe.channel.missingTopic = .create(channel.topicDefaults(isOwnedByUser: isOwnedByUser))
+        let defaults = channel.topicDefaults(isOwnedByUser: isOwnedByUser, isNamedByBackend: grant != nil)
+        subscribe.channel.missingTopic = .create(defaults)
         if grant != nil { subscribe.channel.grant = [.read, .create] }
         if has(.presence) || has(.joinLeave) {
             let info = CentrifugoInfo(connection: identity.info, channel: grant?.info)
