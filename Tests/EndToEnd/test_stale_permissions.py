@@ -100,6 +100,26 @@ def test_setting_the_retention_on_a_node_that_is_cut_off_leaves_a_topic_private(
             assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403
 
 
+def test_removing_the_history_on_a_node_that_is_cut_off_leaves_a_topic_private(flags, connect_client):
+    admin = token("root", roles=["admin"])
+    with Cluster(2, *flags, token=admin) as cluster:
+        first, stale = cluster
+        owner = connect_client(first, ANN)
+        owner.create("room")
+        cluster.await_equal_vectors()
+        stale.stop()
+        owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
+        first.stop()
+        stale.start()
+        _, answer = stale.call("POST", f"/api/history_remove?api_key={admin}", {"channel": "room"})
+        assert answer["error"]["code"] == 100
+        first.start()
+        cluster.await_members(2)
+        cluster.await_equal_vectors()
+        for node in cluster:
+            assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403
+
+
 @pytest.mark.parametrize("bob_is", ["a later creator", "a former manager"])
 def test_another_user_cannot_open_a_private_topic_on_a_node_that_is_cut_off(flags, connect_client, bob_is):
     with Cluster(2, *flags, token=token("root", roles=["admin"])) as cluster:

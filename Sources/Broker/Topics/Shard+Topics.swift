@@ -90,6 +90,12 @@ extension Shard {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
         guard let topic = authorize(action, name, reference, sessionIndex, &turn) else { return }
+        // The new topic copies the permissions that this node knows. A node that is cut off may have missed a change
+        // that made the topic private, and the copy would undo that change for good.
+        guard peers.reachable.count + 1 > ledger.memberCount / 2 else {
+            let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
+            return refuse(action, refusal, reference, sessionIndex, &turn)
+        }
         let result = ledger.replaceTopic(topics[topic].definition)
         if case .success = result { deleteDerivedData(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
