@@ -1,10 +1,36 @@
+/// A value that the members of many objects are compared with. See ``JSONMembers/contains(_:equalTo:)``.
+package struct ExpectedJSON: Hashable, Sendable {
+    fileprivate let kind: JSONView.Kind
+    fileprivate let punctuationCount: Int
+    fileprivate let canonicalForm: [UInt8]
+
+    package init(_ value: JSONView) {
+        kind = value.kind
+        punctuationCount = value.punctuationCount
+        canonicalForm = value.canonicalForm
+    }
+
+    /// The size of the normalized value in bytes.
+    package var size: Int { canonicalForm.count }
+}
+
 /// An index of an object's members, for comparing their values repeatedly.
 ///
-/// The text is read once, and the normalized form of a value is computed at most once.
+/// Normalizing a value is slow: about 0.1 s for a megabyte of small numbers. So a value is normalized at most once, and
+/// only if it has the same type and about as many parts as the value that it is compared with.
 package struct JSONMembers: Sendable {
-    private let values: [ArraySlice<UInt8>: JSONView]
-    /// The results of ``canonicalForm(of:)`` so far.
-    private var canonicalForms: [ArraySlice<UInt8>: [UInt8]?] = [:]
+    /// A member's value, and what has been computed from it so far.
+    private struct Member {
+        let value: JSONView
+        var punctuationCount: Int?
+        /// Empty if the value is nested too deeply. No value has an empty normalized form.
+        var canonicalForm: [UInt8]?
+    }
+
+    private let positions: [ArraySlice<UInt8>: Int]
+    private var members: [Member]
+    /// How many values have been normalized.
+    package private(set) var normalizedCount = 0
 
     /// The maximum nesting depth of the values that can be compared. The depth is limited, because normalizing a value
     /// reads its text once for each level of nesting.
@@ -12,25 +38,50 @@ package struct JSONMembers: Sendable {
 
     /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.
     package init(of view: JSONView) {
-        values = Dictionary(view.rawMembers().map { ($0.key, $0.value) }) { first, _ in first }
+        let found = view.rawMembers()
+        positions = Dictionary(zip(found.lazy.map { $0.key }, found.indices)) { first, _ in first }
+        members = found.map { Member(value: $0.value) }
     }
 
-    /// Returns the ``JSONView/canonicalForm`` of the value under a key. Keys are compared by code points.
-    ///
-    /// - Returns: nil if the key is missing, or if its value is nested deeper than ``depthLimit``.
-    package mutating func canonicalForm(of key: [UInt8]) -> [UInt8]? {
-        let key = key[...]
-        if let known = canonicalForms[key] { return known }
-        guard let value = values[key] else { return nil }
+    /// Whether the value under a key equals `expected`, as ``JSONView/structurallyEquals(_:)`` defines it. Keys are
+    /// compared by code points. A value that is nested deeper than ``depthLimit`` equals nothing.
+    package mutating func contains(_ key: [UInt8], equalTo expected: ExpectedJSON) -> Bool {
+        guard let index = positions[key[...]], members[index].value.kind == expected.kind else { return false }
+        if let known = members[index].canonicalForm { return known == expected.canonicalForm }
+        let value = members[index].value
+        let punctuationCount = members[index].punctuationCount ?? value.punctuationCount
+        members[index].punctuationCount = punctuationCount
+        guard punctuationCount == expected.punctuationCount else { return false }
         let isNested = value.kind == .array || value.kind == .object
         let comparable = isNested ? (try? JSONView(parsing: Array(value.bytes), depthLimit: Self.depthLimit)) : value
-        let canonicalForm = comparable?.canonicalForm
-        canonicalForms.updateValue(canonicalForm, forKey: key)
-        return canonicalForm
+        let canonicalForm = comparable?.canonicalForm ?? []
+        members[index].canonicalForm = canonicalForm
+        normalizedCount += 1
+        return canonicalForm == expected.canonicalForm
     }
 }
 
 extension JSONView {
+    /// The number of commas and opening brackets outside strings. Equal values have the same number.
+    fileprivate var punctuationCount: Int {
+        guard kind == .array || kind == .object else { return 0 }
+        var count = 0
+        var isInString = false
+        var isEscaped = false
+        for byte in bytes {
+            if isEscaped {
+                isEscaped = false
+            } else if byte == UInt8(ascii: "\"") {
+                isInString.toggle()
+            } else if isInString {
+                isEscaped = byte == UInt8(ascii: "\\")
+            } else if byte == UInt8(ascii: ",") || byte == UInt8(ascii: "[") || byte == UInt8(ascii: "{") {
+                count += 1
+            }
+        }
+        return count
+    }
+
     /// The value in a normalized form. Two values have the same normalized form if and only if
     /// ``structurallyEquals(_:)`` is true.
     ///

@@ -100,7 +100,7 @@ struct ViewTests {
             ("1", "1.0"), ("1e2", "100"), ("100", "1E+2"), ("-0", "0"), ("0e5", "0.000"), ("0.1", "1e-1"),
             ("12.50", "1250e-2"),
             (#""A""#, #""\u0041""#), (#"{"a":1,"b":[2]}"#, #"{ "b" : [ 2.0 ], "\u0061" : 1 }"#), ("[]", "[ ]"),
-            ("true", " true"),
+            ("true", " true"), (#"["\",[{\\",1]"#, #"["\u0022\u002c\u005b\u007b\u005c",1]"#),
             (#"{"a":1,"a":2}"#, #"{"a":1.0,"a":2.0}"#), ("1e99999999999999999999", "1e99999999999999999999"),
         ]
     )
@@ -108,6 +108,9 @@ struct ViewTests {
         #expect(try json(left).structurallyEquals(json(right)))
         #expect(try json(right).structurallyEquals(json(left)))
         #expect(try json(left).canonicalForm == json(right).canonicalForm)
+        var members = JSONMembers(of: try json(#"{"a":\#(left)}"#))
+        let isFound = members.contains(Array("a".utf8), equalTo: ExpectedJSON(try json(right)))
+        #expect(isFound)
     }
 
     @Test(
@@ -125,5 +128,19 @@ struct ViewTests {
         #expect(try !json(left).structurallyEquals(json(right)))
         #expect(try !json(right).structurallyEquals(json(left)))
         #expect(try json(left).canonicalForm != json(right).canonicalForm)
+        var members = JSONMembers(of: try json(#"{"a":\#(left)}"#))
+        let isFound = members.contains(Array("a".utf8), equalTo: ExpectedJSON(try json(right)))
+        #expect(!isFound)
+    }
+
+    @Test("normalizes a member only once, and only to compare it with a value of the same shape")
+    func normalizing() throws {
+        var members = JSONMembers(of: try json(#"{"a":[[1,1,1,1]]}"#))
+        let steps = [("2", 0), ("{}", 0), ("[2]", 0), ("[[1,1]]", 0), ("[[1,1,1,2]]", 1), ("[[1,1,1,3]]", 1)]
+        for (text, normalizedCount) in steps {
+            let isFound = members.contains(Array("a".utf8), equalTo: ExpectedJSON(try json(text)))
+            #expect(!isFound)
+            #expect(members.normalizedCount == normalizedCount)
+        }
     }
 }

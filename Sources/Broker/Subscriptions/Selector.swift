@@ -2,21 +2,42 @@ import JSON
 import Model
 
 /// The filter conditions of one subscription. A message must meet all of them.
-struct Selector: Hashable {
+package struct Selector: Hashable {
     /// The accepted events; nil accepts all.
     private let events: Set<String>?
-    private let fields: [Field]
+    fileprivate let fields: [Field]
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
     let size: Int
     /// Computed once, because thousands of subscriptions can share a selector.
     private let hash: Int
+    /// Identifies `fields`. It is nil if they are so few that checking them is as fast as looking up the result.
+    fileprivate let fingerprint: Fingerprint?
 
-    /// A condition for a top-level key of the message. `canonicalForm` is the expected value in normalized form.
-    private struct Field: Hashable {
+    /// A condition for a top-level key of the message.
+    fileprivate struct Field: Hashable {
         let key: [UInt8]
-        let canonicalForm: [UInt8]
+        let value: ExpectedJSON
     }
+
+    /// A 128-bit hash of a list of fields. Comparing the lists themselves would take almost as long as checking them.
+    /// A client cannot construct a collision, because `Hasher` has a secret random key.
+    fileprivate struct Fingerprint: Hashable {
+        private let first: Int
+        private let second: Int
+
+        init(_ fields: [Field]) {
+            var hasher = Hasher()
+            hasher.combine(fields)
+            var extended = hasher
+            extended.combine(1)
+            first = hasher.finalize()
+            second = extended.finalize()
+        }
+    }
+
+    /// The smallest number of fields that gets a fingerprint.
+    private static let fingerprintThreshold = 4
 
     /// The approximate memory use of a condition in addition to its text, in bytes.
     private static let overhead = 64
@@ -31,7 +52,8 @@ struct Selector: Hashable {
         let headersSize = headers.reduce(0) { $0 + $1.size }
         size =
             (events ?? []).reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
-            + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.canonicalForm.count }
+            + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.value.size }
+        fingerprint = fields.count >= Self.fingerprintThreshold ? Fingerprint(fields) : nil
         var hasher = Hasher()
         hasher.combine(events)
         hasher.combine(fields)
@@ -41,7 +63,7 @@ struct Selector: Hashable {
 
     /// - Throws: a refusal if an expected value is not valid JSON, if there is more than one condition on the event
     ///   name, or if the conditions exceed `limit` bytes.
-    init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
+    package init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
         let size = conditions.reduce(0) { $0 + $1.size }
         guard size <= limit else {
             throw .invalidMessage("the subscription's filters have \(size) bytes; they may have at most \(limit)")
@@ -57,7 +79,7 @@ struct Selector: Hashable {
             case .field(let key, let text):
                 do throws(JSONError) {
                     let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
-                    fields.append(Field(key: Array(key.utf8), canonicalForm: value.canonicalForm))
+                    fields.append(Field(key: Array(key.utf8), value: ExpectedJSON(value)))
                 } catch .tooDeep(_, let depth) {
                     throw .invalidMessage("the filter on \"\(key)\" is nested too deeply; at most \(depth) levels work")
                 } catch {
@@ -84,16 +106,15 @@ struct Selector: Hashable {
         return ((names.map { [$0] } ?? []) + members + tags).joined(separator: " and ")
     }
 
-    /// Whether a message matches. `content` is its parsed payload; nil if the payload is not valid JSON.
-    func passes(_ message: Message, _ content: inout JSONMembers?) -> Bool {
+    /// Whether a message meets the conditions on its event and its headers.
+    fileprivate func acceptsEventAndHeaders(of message: Message) -> Bool {
         if let events, !events.contains(message.event) { return false }
-        guard headers.allSatisfy({ $0.matches(message) }) else { return false }
-        return fields.allSatisfy { content?.canonicalForm(of: $0.key) == $0.canonicalForm }
+        return headers.allSatisfy { $0.matches(message) }
     }
 
-    func hash(into hasher: inout Hasher) { hasher.combine(hash) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(hash) }
 
-    static func == (left: Selector, right: Selector) -> Bool {
+    package static func == (left: Selector, right: Selector) -> Bool {
         left.hash == right.hash && left.events == right.events && left.fields == right.fields
             && left.headers == right.headers
     }
@@ -140,24 +161,42 @@ struct SelectorStore {
     func cost(of selector: Selector) -> Int { uses[selector] == nil ? selector.size : 0 }
 }
 
-/// A message whose payload is parsed at most once, even if many selectors check it.
-struct SelectedMessage {
+/// A message that is checked for many subscribers. Work that does not depend on the subscriber is done at most once.
+package struct SelectedMessage {
     let message: Message
+    /// Who may read the message, if it is a report about a schedule. The first subscriber's check sets it.
+    var reportReaders: ScheduleReport.Readers?
+    /// How many conditions on fields have been checked.
+    package private(set) var checkedFieldCount = 0
     private var content: JSONMembers?
     private var isScanned = false
+    private var results: [Selector.Fingerprint: Bool] = [:]
 
-    init(_ message: Message) {
+    package init(_ message: Message) {
         self.message = message
     }
 
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
-    mutating func passes(_ selectors: [Selector]?) -> Bool {
+    package mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
+        return selectors.contains { $0.acceptsEventAndHeaders(of: message) && hasFields(of: $0) }
+    }
+
+    private mutating func hasFields(of selector: Selector) -> Bool {
+        guard let fingerprint = selector.fingerprint else { return selector.fields.allSatisfy { has($0) } }
+        if let known = results[fingerprint] { return known }
+        let result = selector.fields.allSatisfy { has($0) }
+        results[fingerprint] = result
+        return result
+    }
+
+    private mutating func has(_ field: Selector.Field) -> Bool {
         if !isScanned, message.contentType == .json {
             // If the payload is not valid JSON, no condition on a field matches.
             content = (try? JSONView(parsing: message.payload, depthLimit: 512)).map(JSONMembers.init)
             isScanned = true
         }
-        return selectors.contains { $0.passes(message, &content) }
+        checkedFieldCount += 1
+        return content?.contains(field.key, equalTo: field.value) == true
     }
 }

@@ -1,0 +1,35 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A message that is checked for many subscribers")
+struct SelectedMessageTests {
+    private let message = Message(
+        topic: topic("news"), generation: 1, offset: 1, event: "update", key: nil, publisher: "", source: "",
+        messageID: nil, expiry: nil, payload: Array(#"{"a":1,"b":1,"c":1,"d":1}"#.utf8))
+
+    /// A selector with four fields. The first three match the message.
+    private func selector(last: Int, event: String = "update") throws -> Broker.Selector {
+        let fields = zip(["a", "b", "c", "d"], [1, 1, 1, last]).map {
+            Command.Condition.field($0, equals: Array(String($1).utf8))
+        }
+        return try Broker.Selector(fields + [.event(event)], limit: 1000)
+    }
+
+    @Test("checks equal lists of fields only once")
+    func equalFields() throws {
+        var selected = SelectedMessage(message)
+        for _ in 0..<10 {
+            let results = try [1, 2, 3].map { selected.passes([try selector(last: $0)]) }
+            #expect(results == [true, false, false])
+        }
+        #expect(selected.checkedFieldCount == 12)
+    }
+
+    @Test("still checks the event of a selector whose fields are known to match")
+    func otherEvent() throws {
+        var selected = SelectedMessage(message)
+        let results = try ["update", "delete"].map { selected.passes([try selector(last: 1, event: $0)]) }
+        #expect(results == [true, false])
+    }
+}
