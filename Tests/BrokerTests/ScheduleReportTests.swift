@@ -68,6 +68,15 @@ struct ScheduleReportTests {
         #expect(bench.lines(other).filter { $0.hasPrefix("event") }.count == (generation == 1 ? 1 : 0))
     }
 
+    @Test("is shown or hidden for each subscriber, whoever was checked before")
+    func manySubscribers() {
+        let clients = [bench.open(0, bob), bench.open(1), bench.open(2, bob), bench.open(3)]
+        for client in clients { bench.send(.follow("$schedules"), from: client) }
+        bench.settle()
+        report(1, #"["open","closed"]"#)
+        #expect(clients.map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [0, 1, 0, 1])
+    }
+
     @Test("cannot be had by SQL or by a queue group, which would show all of it")
     func ways() {
         let client = bench.open(0, bob)

@@ -7,6 +7,15 @@ import Model
 /// long as she has the rights that the schedule ran with. Other users can see it if every listed topic is a stream and
 /// they may read all of its messages.
 package enum ScheduleReport {
+    /// The facts that decide who may read one report. They are the same for all subscribers.
+    struct Readers {
+        /// The result of ``ScheduleReport/audience(of:)``. If it is nil, only admins may read the report.
+        let audience: (owner: String?, topics: [TopicName])?
+        /// For each topic of the audience, the definition that decides who may read it. A user who may read all of them
+        /// may read the report. If it is nil, the right to read the topics is not enough.
+        let streams: [TopicDefinition]?
+    }
+
     /// The topic to which the reports are published.
     package static let topic = "$schedules"
     /// The JSON key under which a report lists the schedule's topics.

@@ -113,7 +113,9 @@ extension Shard {
         _ turn: inout Turn
     ) {
         let isExcluded = !item.isSnapshot && selected.message.excludedSession == sessions[sessionIndex].name
-        let sight = item.isSilent || isExcluded ? .hidden : visibility(of: item, selected.message, sessionIndex)
+        let sight =
+            item.isSilent || isExcluded
+            ? .hidden : visibility(of: item, selected.message, sessionIndex, &selected.reportReaders)
         var item = item
         var isShown = false
         switch sight {

@@ -26,8 +26,22 @@ extension Shard {
     /// Decides whether a session may see a message. Only two kinds of messages can be hidden: table rows, and reports
     /// about schedules.
     func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
+        var reportReaders: ScheduleReport.Readers?
+        return visibility(of: item, message, sessionIndex, &reportReaders)
+    }
+
+    /// The same decision for one of many sessions. Pass the same `reportReaders` for all of them, so that a report is
+    /// parsed only once.
+    func visibility(
+        of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex,
+        _ reportReaders: inout ScheduleReport.Readers?
+    ) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
-            return isReportReadable(message, publishedAt: item.record.time, sessionIndex) ? .shown : .hidden
+            let principal = sessions[sessionIndex].principal
+            if access.isAdmin(principal) { return .shown }
+            let known = reportReaders ?? readers(ofReport: message, publishedAt: item.record.time)
+            reportReaders = known
+            return isReportReadable(message, known, by: principal) ? .shown : .hidden
         }
         guard let row = message.row, let readers = row.readers else { return .shown }
         let principal = sessions[sessionIndex].principal
@@ -35,15 +49,13 @@ extension Shard {
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
-    /// Whether a session may read a report about a schedule. The session's user must be an admin, the schedule's
-    /// creator, or someone who may read every message in the schedule's topics. The creator must still have the rights
-    /// that the schedule ran with.
-    private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
+    /// Whether a user who is not an admin may read a report about a schedule. The user must be the schedule's creator,
+    /// or someone who may read every message in the schedule's topics. The creator must still have the rights that the
+    /// schedule ran with.
+    private func isReportReadable(_ message: Message, _ readers: ScheduleReport.Readers, by principal: Principal)
         -> Bool
     {
-        let principal = sessions[sessionIndex].principal
-        if access.isAdmin(principal) { return true }
-        guard let audience = ScheduleReport.audience(of: message.payload) else { return false }
+        guard let audience = readers.audience else { return false }
         // Compare bytes, because two Unicode spellings of the same name belong to different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
         if isOwner, !principal.isAnonymous, !principal.isForeign,
@@ -51,16 +63,27 @@ extension Shard {
         {
             return true
         }
-        // A deleted topic with the same name may have been private.
-        let current = audience.topics.compactMap { topics[$0]?.definition }
-        guard ScheduleReport.isAbout(current, message, publishedAt: time) else { return false }
-        return audience.topics.allSatisfy { name in
-            guard let definition = topics[name].map({ topics.readDefinition(of: $0) }) else { return false }
-            // Tables and the topic of schedule reports can hold messages that are hidden from this user. If the
-            // schedule uses such a topic, its report could reveal something about those messages.
-            guard definition.kind == .stream, name.text != ScheduleReport.topic else { return false }
-            return access.refusal(of: .read, on: name, definition, for: principal) == nil
+        guard let streams = readers.streams else { return false }
+        return zip(audience.topics, streams).allSatisfy { access.refusal(of: .read, on: $0, $1, for: principal) == nil }
+    }
+
+    /// Parses a report about a schedule, and looks up its topics.
+    private func readers(ofReport message: Message, publishedAt time: HybridTime) -> ScheduleReport.Readers {
+        guard let audience = ScheduleReport.audience(of: message.payload) else {
+            return ScheduleReport.Readers(audience: nil, streams: nil)
         }
+        let current = audience.topics.compactMap { topics[$0] }
+        let definitions = current.map { topics.readDefinition(of: $0) }
+        // A deleted topic with the same name may have been private.
+        let areSameTopics =
+            current.count == audience.topics.count
+            && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
+        // Tables and the topic of schedule reports can hold messages that are hidden from a user. If the schedule uses
+        // such a topic, its report could reveal something about those messages.
+        let hideNothing = zip(audience.topics, definitions).allSatisfy {
+            $1.kind == .stream && $0.text != ScheduleReport.topic
+        }
+        return ScheduleReport.Readers(audience: audience, streams: areSameTopics && hideNothing ? definitions : nil)
     }
 
     /// Returns the delete event that a client receives when it loses read access to a row.
