@@ -7,6 +7,7 @@ import pytest
 
 from cluster import Cluster
 from live import live
+from mqtt import DISCONNECT, Client, packet
 from wire import Wire, masked
 
 SUBSCRIBERS, TOPICS = 100, 200
@@ -38,3 +39,19 @@ def test_every_subscriber_gets_the_first_message_of_every_topic(monkeypatch, loo
         if not ending:
             publisher.say("list-topic", id="again")
             publisher.answer("again")
+
+
+@pytest.mark.parametrize("subscribes_first", [False, True])
+def test_postponed_mqtt_messages_are_published_before_disconnect(monkeypatch, subscribes_first):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as cluster, ExitStack() as stack:
+        *readers, writer = (stack.enter_context(closing(Client(cluster[0]))) for _ in range(SUBSCRIBERS))
+        for reader in readers:
+            assert reader.subscribe("rooms/#") == 0
+        names = [f"rooms/{number}" for number in range(TOPICS)]
+        first = writer.packets.subscribe("other") if subscribes_first else b""
+        writer.send(first, *(writer.packets.publish(name, b"1") for name in names), packet(DISCONNECT))
+        if subscribes_first:
+            writer.expect(0x90)
+        writer.await_close()
+        assert sorted(readers[0].message().topic for _ in names) == sorted(names)

@@ -247,6 +247,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .sendBinary(let bytes):
             submit(&requests)
             writeReply(frame(.binary, bytes))
+        case .close(1000, let reason):
+            // The client has said goodbye, as with MQTT's DISCONNECT. Its last requests wait like any others.
+            submitLast(&requests) { [unowned self] in close(code: 1000, reason) }
         case .close(let code, let reason):
             submitAll(&requests)
             close(code: code, reason)
@@ -328,7 +331,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            submit(&requests)
+            // These may be the requests of many MQTT packets that have waited for this reply.
+            submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
     }
