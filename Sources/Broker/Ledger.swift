@@ -33,7 +33,8 @@ package protocol Ledger: AnyObject {
     /// - Parameters:
     ///   - known: the topic definition that the caller used to check the client's permission. The change is refused if
     ///     the topic's permissions have changed since that check. With nil, the change is unconditional.
-    ///   - isByOwnerOrAdmin: whether a removal of rights wins against the concurrent removals of other managers.
+    ///   - isByOwnerOrAdmin: whether the topic's owner or an admin makes the change. If two users remove rights
+    ///     concurrently, a change by the owner or an admin wins.
     func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
         isByOwnerOrAdmin: Bool
@@ -56,8 +57,8 @@ package protocol Ledger: AnyObject {
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
-    /// Whether a loop of this node may need a long time for the changes to topics in its mailbox. A loop must apply all
-    /// of them before its next request, so clients should not add more.
+    /// Whether any loop of this node has a long backlog of topic changes in its mailbox. A loop must apply all of these
+    /// changes before it handles its next request, so requests for further changes should wait.
     var hasTopicChangeBacklog: Bool { get }
 
     /// Reports how many wildcard subscriptions this loop has. A change to a topic may have to update all of them.
@@ -66,7 +67,8 @@ package protocol Ledger: AnyObject {
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
 
-    /// Lets ordinary messages enter this loop's mailbox without waking the loop, until it next empties the mailbox.
+    /// Stops waking this loop for new messages, except those of system topics. The messages still enter the mailbox.
+    /// Wake-ups resume when the loop next empties its mailbox.
     func suspendWakeups()
 
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.

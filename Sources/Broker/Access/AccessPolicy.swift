@@ -98,7 +98,8 @@ package struct AccessPolicy: Equatable, Sendable {
     }
 
     /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the
-    /// topic is created. Returns nil unless the matching topic rule sets both the owner and the permission mask.
+    /// topic is created. The owner and the permission mask come from the matching topic rule. Returns nil if either is
+    /// missing.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -279,9 +280,9 @@ package struct AccessPolicy: Equatable, Sendable {
 extension Principal {
     /// The groups of a topic that this principal creates for `owner`.
     ///
-    /// Another user's topic does not get the creator's user groups. Its owner cannot see the groups, and could give
-    /// rights to strangers by mistake. A group whose name starts with `$` is kept, because an application such as
-    /// Pusher reaches its channels through such a group.
+    /// If the owner is another user, the topic does not get the creator's user groups. The owner cannot see who is in
+    /// those groups, and could give rights to strangers by mistake. Groups whose names start with `$` are kept, because
+    /// applications such as Pusher need them to access their channels.
     func groups(forTopicOf owner: String) -> [String] {
         owner == user ? groups : groups.filter { $0.utf8.first == UInt8(ascii: "$") }
     }

@@ -4,15 +4,16 @@ import Model
 /// The message that the cluster publishes after each run of a schedule.
 ///
 /// The message lists the topics that the schedule reads or publishes to. The schedule's creator can see the message as
-/// long as she has the rights that the schedule ran with. Other users can see it if every listed topic is a stream and
-/// they may read all of its messages.
+/// long as the creator still has the rights that the schedule ran with. Other users need the right to read all messages
+/// of every listed topic, and all of these topics must be streams.
 package enum ScheduleReport {
     /// The facts that decide who may read one report. They are the same for all subscribers.
     struct Readers {
-        /// The result of ``ScheduleReport/audience(of:)``. If it is nil, only admins may read the report.
+        /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
+        /// report.
         let audience: (owner: String?, topics: [TopicName])?
-        /// For each topic of the audience, the definition that decides who may read it. A user who may read all of them
-        /// may read the report. If it is nil, the right to read the topics is not enough.
+        /// The definitions of the topics in `audience`. A user who may read all of these topics may read the report. If
+        /// nil, only admins and the schedule's owner may read the report.
         let streams: [TopicDefinition]?
     }
 
@@ -27,11 +28,11 @@ package enum ScheduleReport {
     /// The header that lists the roles and groups that a query ran with. It is reserved, so no client sees it.
     private static let rightsHeader = ":rights"
 
-    /// The header that lists the generation of each of the report's topics. It is reserved too.
+    /// The header that lists the generation of each of the report's topics. It is reserved, so no client sees it.
     private static let generationsHeader = ":generations"
 
-    /// The generations of a schedule's topics. The number is 0 if the name is invalid, if the topic does not
-    /// exist, or if another user has reused its name since the schedule was created.
+    /// Returns the generation of each of a schedule's topics, or 0 if the topic is missing or its name is invalid. A
+    /// topic also counts as missing if another user has reused its name since the schedule was created.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -42,21 +43,22 @@ package enum ScheduleReport {
         }
     }
 
-    /// The header that ties a report to these generations of its topics.
+    /// Returns the header that lists the generations of a report's topics.
     package static func header(generations: [UInt32]) -> MessageHeader {
         var writer = ByteWriter()
         for generation in generations { writer.u32(generation) }
         return MessageHeader(name: generationsHeader, value: writer.bytes)
     }
 
-    /// Whether a report is about these topics, and not about other topics that had or have their names.
+    /// Whether a report is about exactly these topics, rather than earlier or later topics with the same names.
     static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
-        // Older nodes do not write the header. A topic that is newer than the report cannot be its subject.
+        // Older nodes do not write the header, so compare times instead. A report cannot be about a topic that was
+        // created after the report.
         guard let listed = report.header(generationsHeader) else { return topics.allSatisfy { $0.created < time } }
         return listed.elementsEqual(header(generations: topics.map(\.generation)).value)
     }
 
-    /// The headers that record the rights of a run.
+    /// Returns the headers that record which roles and groups a scheduled query runs with; empty for other actions.
     package static func headers(for action: Schedule.Action, of creator: Principal) -> [MessageHeader] {
         guard case .query = action else { return [] }
         var writer = ByteWriter()
@@ -66,8 +68,9 @@ package enum ScheduleReport {
 
     /// Whether the current token of a schedule's creator has the rights that the schedule ran with.
     ///
-    /// A schedule keeps the roles and groups that its creator once had. After she has lost them, a query's results,
-    /// such as its number of rows, could still reveal data to her. This check prevents that.
+    /// A schedule keeps running with its creator's original roles and groups, even if the creator loses them. The
+    /// report of a query could then reveal data that the creator may no longer read, such as a number of rows. This
+    /// check prevents that.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

@@ -11,8 +11,7 @@ extension Shard {
     }
 
     /// Predicts the definition of a topic that does not exist yet. The shard checks the predicted permission mask to
-    /// decide whether `principal` may subscribe. Returns nil if there is no prediction; only the roles decide in that
-    /// case.
+    /// decide whether `principal` may subscribe. If the result is nil, the shard checks only the principal's roles.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? access.expectedDefinition(of: name, for: principal)
     }

@@ -172,8 +172,8 @@ package enum Command: Sendable {
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
-        /// Decides what happens if the publisher asks for `stored` or `replicated`, but the topic is a memory topic. If
-        /// true, the publish is acknowledged as `accepted`. If false, it is refused.
+        /// Decides what happens if the publisher asks for `stored` or `replicated`, but the topic is kept only in
+        /// memory. If true, the message is acknowledged as `accepted`. If false, it is refused.
         package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
@@ -186,8 +186,8 @@ package enum Command: Sendable {
         /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
         /// name. Clients cannot.
         package var publisher: String?
-        /// For the message of a schedule, when the schedule was created. The message is refused if another user has
-        /// reused the topic's name since then.
+        /// If a schedule publishes this message: the time when the schedule was created. The message is refused if
+        /// another user has reused the topic's name since then.
         package var scheduledAt: HybridTime?
 
         package init(

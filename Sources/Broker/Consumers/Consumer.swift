@@ -117,8 +117,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// A group retries some of the topics that it postponed because no member had room. Normally, a topic resumes as
-    /// soon as a member has room again. But if many members with different rights may consume the topic, the group
-    /// watches only some of them. The timer covers the others.
+    /// A group retries the topics that it postponed because no member had room. Normally, a topic resumes as soon as a
+    /// member has room again. But if the members have many different sets of rights, the group watches only some of the
+    /// members. This timer lets the topic resume when one of the other members has room.
     case poll
 }

@@ -32,8 +32,10 @@ package enum ConsumerCommand: Sendable {
 /// How a session opens a consumer.
 package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
-    /// consumer. If the consumer already exists but the client's token lacks the rights to open it, that consumer is
-    /// left untouched. The client gets a separate one, which only clients with exactly the same rights use.
+    /// consumer.
+    ///
+    /// If the client's token lacks the rights to open the existing consumer, the client gets a separate consumer
+    /// instead. Only clients with exactly the same rights use that separate consumer.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool

@@ -16,8 +16,8 @@ enum ConsumerLimits {
     /// `a/+/c` and `x/+/z` have the same shape. Each different shape makes matching slower. Only the shapes of deep
     /// filters need a limit, because all other filters together have fewer than 200 possible shapes.
     static let shallowLevels = 6
-    /// How many different shapes the deep filters of one user's consumers can have on one event loop. See
-    /// ``shallowLevels`` for *deep* and *shape*.
+    /// The maximum number of different wildcard patterns (*shapes*) among one user's filters on one event loop. Only
+    /// filters with more than ``shallowLevels`` levels count.
     static let deepShapesPerUser = 64
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which one user can have connected members. Admins are exempt.
@@ -34,9 +34,8 @@ enum ConsumerLimits {
     /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// A client may want to resume a consumer with fewer rights than the previous client had. The node must then check
-    /// each of the consumer's subscriptions against the new rights. If the consumer has more subscriptions than this
-    /// limit, the client cannot resume it.
+    /// The maximum number of subscriptions that the node checks when a client resumes a consumer with fewer rights than
+    /// the previous client had. If the consumer has more subscriptions, the client cannot resume it.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000

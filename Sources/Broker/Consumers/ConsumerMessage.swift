@@ -70,8 +70,8 @@ package enum ConsumerMessage: Sendable {
         /// to open a consumer concurrently, the node whose client has more rights wins. If neither client has more
         /// rights, the later attempt wins.
         let opensAt: WallTime?
-        /// The rights of the client that opens the consumer; nil if there is no client, or if some node runs an older
-        /// version of Roost that cannot decode the rights.
+        /// The rights of the client that opens the consumer; nil if there is no client. The rights are also left out
+        /// while any node runs an older version of Roost that cannot decode them.
         var rights: ConsumerRights?
     }
 

@@ -16,10 +16,9 @@ package struct ConsumerReader {
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// The generation that the topic had when the reader registered with the topic's catch-up buffer; nil if the
-        /// reader is not registered. The topic may be deleted and created again while this backlog still exists, which
-        /// can happen after an unsubscribe. The generation then shows that the reader is not registered with the new
-        /// topic.
+        /// The topic's generation when the reader registered with the topic's catch-up buffer; nil if the reader is not
+        /// registered. After an unsubscribe, a backlog can outlive its topic. If the topic is then created again, its
+        /// generation differs, which shows that the reader is not registered with the new topic.
         var bufferedGeneration: UInt32?
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }

@@ -85,7 +85,7 @@ package struct Consumers {
         (topics[name]?.followerCount ?? 0) + reading(name).count
     }
 
-    /// Like ``reading(_:)``, but consecutive messages of one topic share one search.
+    /// Like ``reading(_:)``, but caches the last result, because consecutive messages often have the same topic.
     mutating func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
         if let lastReceivers, lastReceivers.topic == topic { return lastReceivers.consumers }
         let found = reading(topic)

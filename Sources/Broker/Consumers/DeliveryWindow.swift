@@ -56,9 +56,9 @@ package struct DeliveryWindow {
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // Busy members must not stop a group from reading new messages for its other members. So deliveries in flight
-        // do not count here. Set-aside deliveries do count, and there can be up to `readAhead` of them. Twice that
-        // number therefore leaves room for new messages.
+        // Deliveries in flight do not count here, so that busy members cannot stop a group from reading messages for
+        // its other members. Set-aside deliveries do count, and can take up to `readAhead` slots. The limit is twice
+        // `readAhead`, so that there is always room for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }

@@ -71,7 +71,8 @@ extension Shard {
     }
 
     private func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
-        // A group does not check who may read a row. A stream can hold rows if it was created concurrently as a table.
+        // Groups skip table rows, because they do not check who may read a row. Even a stream can contain rows, if
+        // another node created a table with the same name at the same time.
         if consumer.key.isGroup, item.record.message?.row != nil { return nil }
         guard let sessionIndex = session(of: consumer), let message = item.record.message else { return item }
         switch visibility(of: item, message, sessionIndex) {

@@ -126,8 +126,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept after its record was last written. The lifetime is shorter if the group has never
-    /// acknowledged or abandoned a message, unless the topic's owner created the group.
+    /// How long a group is kept after its record was last written. An unused group, which has never acknowledged or
+    /// abandoned a message, is kept for a shorter time. Groups that the topic's owner created always get the full time.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory

@@ -1,17 +1,18 @@
 import Model
 
-/// The deliveries to members of queue groups and consumer groups that wait for changes to topics.
+/// Deliveries to members of queue groups and consumer groups, held back until this node has the latest topic changes.
 ///
-/// A delivery travels as a peer message, so it can overtake a change that its origin made earlier, such as making the
-/// topic private. It waits here until this node has that change.
+/// Deliveries and topic changes travel between nodes separately. A delivery can therefore arrive before a change that
+/// the publishing node made earlier, such as making the topic private. The delivery waits here until that change
+/// arrives.
 package struct HeldDeliveries {
     /// The maximum number of deliveries that wait on one event loop.
     static let countLimit = 4_096
-    /// No delivery is added while the waiting ones have this many bytes.
+    /// Once the waiting deliveries add up to this many bytes, further deliveries are declined.
     static let byteLimit = 16 << 20
     /// How long a delivery waits before it is declined.
     static let timeLimit: Duration = .milliseconds(50)
-    /// The time between two checks of whether the changes have arrived.
+    /// How often the event loop checks whether the missing topic changes have arrived.
     static let checkInterval: Duration = .milliseconds(1)
 
     package enum Delivery {
@@ -36,10 +37,10 @@ package struct HeldDeliveries {
         }
     }
 
-    /// In the order of arrival.
+    /// The waiting deliveries, oldest first.
     private var entries: [Entry] = []
     private var bytes = 0
-    /// The origins of the waiting records.
+    /// The nodes (as id and epoch) on which the waiting messages were published.
     package private(set) var origins: Set<Origin> = []
 
     package init() {}

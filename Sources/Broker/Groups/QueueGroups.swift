@@ -180,7 +180,8 @@ package struct QueueGroups {
         dispatchers[key]!.readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
-        // A group does not check who may read a row, so no row may reach its members or its dead letters.
+        // Skip table rows, because a group does not check who may read a row. A row could otherwise leak to a member or
+        // to the dead-letter topic.
         guard message.row == nil, !item.isLost, !item.isSilent || item.isEarlierCopy,
             !dispatchers[key]!.skipped.contains(message.offset, of: partition),
             !key.acknowledges || !records.isSettled(message.offset, of: partition, key)
@@ -484,8 +485,8 @@ package struct QueueGroups {
     /// partitions from nodes that have stopped or restarted, and gives up partitions that now belong to another node.
     /// Also resends lost acknowledgements.
     ///
-    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. The caller makes the
-    ///   group members on this loop forget unacknowledged messages that any other node dispatched.
+    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. The caller must make this
+    ///   loop's group members forget their unacknowledged messages from nodes that are not in this set.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {

@@ -7,8 +7,8 @@ import Model
 extension Shard {
     func writeDeadLetters(_ turn: inout Turn) {
         for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
-            // An older node may have admitted a member although the topic's name is too long for dead letters. The
-            // message then stays only in its topic.
+            // If the topic's name is too long, it has no dead-letter topic, and the message stays only in the original
+            // topic. This can happen because older nodes do not check the length when a member joins.
             guard let wanted = (topics[key.topic]?.name ?? key.topic).deadLetters else { continue }
             guard let letters = deadLetterTopic(wanted, of: key.topic, &turn),
                 let message = work.item.record.message
@@ -16,7 +16,7 @@ extension Shard {
                 groups.keepDeadLetter(work, of: key)
                 continue
             }
-            // The topic may have been replaced by another with the same name, whose readers must not see this message.
+            // The topic may have been deleted and created again. Readers of the new topic must not see this message.
             guard topics[key.topic]?.definition.generation == message.generation else { continue }
             // The same dead letter can be written twice, after a crash or when another node takes over. The message id
             // lets the broker recognize the duplicate.
@@ -25,7 +25,8 @@ extension Shard {
                 messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= settings.textBytes
                     ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
                 payload: Self.letter(key, work, message), isAwaited: false)
-            // Another loop may be deleting and recreating both topics. The letter must not reach the new one.
+            // Another loop may be deleting and recreating the topic and its dead-letter topic right now. Set the
+            // generation, so that this message cannot end up in the new dead-letter topic.
             draft.generation = letters.generation
             if case .failure? = ledger.publish([draft]).first {
                 groups.keepDeadLetter(work, of: key)

@@ -82,7 +82,7 @@ extension Shard {
         return memberships.refusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// Returns the reason why a session cannot be a group member in a topic as it is now; nil if it can.
+    /// Checks a topic's current definition, and returns why a session cannot be a group member there; nil if it can.
     ///
     /// Call this again after every wait. In the meantime, the topic may have been changed or replaced.
     func memberRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex, acknowledges: Bool) -> Refusal? {
@@ -179,7 +179,8 @@ extension Shard {
             let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
             return turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
         }
-        // A node with an older version may dispatch a table row. Acknowledge it, so that it is not sent again.
+        // Groups must not deliver table rows, but an older node may still dispatch one. Acknowledge the row, so that it
+        // is not sent again.
         guard message.row == nil else {
             let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
             return turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))

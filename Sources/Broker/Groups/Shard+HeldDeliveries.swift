@@ -1,13 +1,15 @@
 import Model
 
 extension Shard {
-    /// Passes a delivery to its group member, once this loop has applied the registry records that precede the message.
+    /// Passes a delivery to its group member. The publishing node may have changed a topic before it sent the message.
+    /// If that change has not reached this node yet, the delivery waits for it.
     func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         let record = delivery.record
         if record.origin == location.origin { return deliverNow(delivery, &turn) }
-        // Do not overtake a waiting message of the same origin.
+        // If an earlier message from the same node is waiting, this one must wait too, so that they stay in order.
         if !heldDeliveries.origins.contains(record.origin), record.seen <= ledger.registryPosition(of: record.origin) {
-            // Apply the changes after reading the position, because one of them may have arrived just now.
+            // The position check above may have counted a topic change that has only just arrived. Apply the changes
+            // now, so that the delivery is checked against them.
             applyTopicChanges(&turn)
             return deliverNow(delivery, &turn)
         }
@@ -17,7 +19,8 @@ extension Shard {
         heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
     }
 
-    /// Passes on the deliveries whose registry records have arrived, and declines those that have waited too long.
+    /// Passes on the held deliveries whose topic changes have arrived. Declines the deliveries that have waited too
+    /// long.
     func heldDeliveriesAreDue(_ turn: inout Turn) {
         var positions: [Origin: UInt64] = [:]
         for origin in heldDeliveries.origins { positions[origin] = ledger.registryPosition(of: origin) }
@@ -36,9 +39,10 @@ extension Shard {
         memberships.leave(name, participant, &turn)
     }
 
-    /// Declines the deliveries that wait for a queue group member: those of one topic, or all if `name` is nil.
+    /// Declines the held deliveries of a queue group member in the topic `name`, or in all topics if `name` is nil.
     ///
-    /// Call this before the member leaves. A group treats the messages of a member that has left as delivered.
+    /// Call this before the member leaves. Otherwise, the group would assume that the member has received these
+    /// messages.
     func declineHeldDeliveries(to connection: ConnectionID, in name: TopicName?, _ turn: inout Turn) {
         let removed = heldDeliveries.remove(where: { entry in
             guard case .queueGroup(let work) = entry.delivery else { return false }
@@ -55,8 +59,8 @@ extension Shard {
         }
     }
 
-    /// Returns a delivery to its group. The group counts no attempt, and pauses the member for
-    /// ``ShardSettings/groupPause``.
+    /// Returns a delivery to its group, which pauses the member for ``ShardSettings/groupPause``. This does not count
+    /// as a delivery attempt.
     private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         switch delivery {
         case .queueGroup(let work):

@@ -188,7 +188,7 @@ struct LoopView {
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
-    /// Whether a session's consumer is sent a topic's messages directly, with a delay, or through a queue group.
+    /// Whether a session's consumer gets a topic's messages directly, with a delay, or through a consumer group.
     /// Returns nil if the consumer has not subscribed to the topic.
     private func consumerStanding(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String)? {
         guard let consumer = consumers[sessions[sessionIndex].connection] else { return nil }

@@ -70,8 +70,8 @@ struct Trace {
         return true
     }
 
-    /// Stops waiting for the message to reach `node`, by counting it as arrived. The caller reports the message as
-    /// missing there right away, and this prevents a second report.
+    /// Counts the message as arrived at `node`, so that it is not reported as missing a second time. Call this when
+    /// reporting the message as missing without waiting for the timeout.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)

@@ -188,9 +188,9 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the reporting node, so that the receiver knows how many to wait for. It also marks
-    /// the end of this loop's answer to ``TraceOrder/explains``: only the last report of that answer sets it, and all
-    /// other reports have 0.
+    /// The number of event loops on the reporting node, so that the receiver knows how many to wait for. It is set only
+    /// in the last report of an answer to ``TraceOrder/explains``, and is 0 in all other reports. A nonzero value
+    /// therefore marks the end of the answer.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

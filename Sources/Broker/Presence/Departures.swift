@@ -1,6 +1,7 @@
 import Model
 
-/// The departures of topic members that wait for the rate limit. ``Presence`` bounds their number.
+/// The announcements that members have left a topic, queued because of the rate limit. ``Presence`` keeps the queue
+/// bounded.
 struct Departures {
     private var queue: PacedQueue<PresenceKey>
     /// The keys in `queue`, by topic.

@@ -1,12 +1,12 @@
 import Model
 
-/// The observers whose subscriptions continue after the deletion of their topic. Only they may still receive the
-/// presence events of the deleted topic.
+/// The connections that observed a topic's presence, and stayed subscribed when the topic was deleted. Only these
+/// connections may still receive the presence events of the deleted topic.
 struct EarlierObservers {
     /// For each observer, the first generation of the topic that it has observed.
     private var generations: [TopicName: [ConnectionID: UInt32]] = [:]
 
-    /// Records that a connection has observed a generation that is now deleted.
+    /// Records that a connection was observing this generation of a topic when the topic was deleted.
     mutating func insert(_ connection: ConnectionID, of name: TopicName, generation: UInt32) {
         if generations[name]?[connection] == nil { generations[name, default: [:]][connection] = generation }
     }

@@ -178,7 +178,8 @@ package struct Presence {
         }
     }
 
-    /// Called when a topic is deleted, for each subscription that stays and waits for a new topic with the same name.
+    /// Keeps a subscription's presence when its topic is deleted. Call it for each subscription that stays active to
+    /// wait for a new topic with the same name.
     mutating func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         let (name, connection) = (topic.name, participant.connection)
         if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
@@ -358,8 +359,9 @@ package struct Presence {
     /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once. Call it after
     /// the topic's subscriptions have ended.
     ///
-    /// Older nodes do not know the generation of a presence entry. If these departures waited, whoever creates a topic
-    /// with the same name would see the old members and their states on those nodes.
+    /// Older nodes cannot tell whether a presence entry belongs to the deleted topic or to a new one with the same
+    /// name. If the departures were delayed, those nodes would show the old members and their states to the creator of
+    /// the new topic.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)

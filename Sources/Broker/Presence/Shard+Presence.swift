@@ -104,8 +104,8 @@ extension Shard {
         sessions[sessionIndex].completeDeferredReply()
         sessions[sessionIndex].reads.readEnded()
         let checked = permitted(result, of: name, generation: nil, sessionIndex, &turn)
-        // A session can subscribe to a topic that does not exist yet. It may then list the topic's members, so ignore
-        // `checked`, which would refuse an unknown topic.
+        // A session that has subscribed to a topic that does not exist yet may still list the topic's members. For such
+        // a session, ignore `checked`, which would refuse the unknown topic.
         switch isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list):
             let current = list.limited(to: topics[name]?.definition.generation)

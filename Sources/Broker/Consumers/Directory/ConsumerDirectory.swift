@@ -22,8 +22,8 @@ struct ConsumerDirectory {
     /// The maximum number of waiting inquiries from other nodes, per consumer. Further inquiries are rejected at once,
     /// with an answer that has `isTaken` set.
     private static let inquiryLimit = 64
-    /// A user who writes more than the ``WriteBudget`` allows goes into debt. If paying off the debt would take longer
-    /// than this limit, the user cannot create stored consumers.
+    /// The maximum ``WriteBudget`` debt, measured as the time needed to pay it off. A user with a larger debt cannot
+    /// create stored consumers.
     ///
     /// Creating a consumer is cheap, but closing it later can write a large record. The node cannot refuse the close,
     /// so it refuses the creation.
@@ -115,8 +115,8 @@ struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can make this node write a row, and the shard must then deliver that write. The shard delivers the
-        // directory's writes after each of the directory's timers, so make the review timer fire soon.
+        // Merging can make this node write a row, which the shard must then deliver. The shard delivers such writes
+        // whenever a timer of the directory fires, so make the review timer fire soon.
         reviews.wakeSoon(&turn)
     }
 
@@ -333,7 +333,7 @@ struct ConsumerDirectory {
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
-        // A majority is needed only to read or store the consumer's position. If the consumer needs neither, it can be
+        // Reading or storing the consumer's position needs a majority of the nodes. A consumer that does neither can be
         // opened even on the minority side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
         guard hasMajority || !needsMajority else {

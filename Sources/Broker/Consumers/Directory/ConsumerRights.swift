@@ -27,9 +27,9 @@ struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// The client may do so if it has all rights of the last connection that held the consumer. With fewer rights, it
-    /// may do so only if the record has at least one subscription, and the client's rights cover all subscriptions and
-    /// the will message.
+    /// A client that has all rights of the consumer's last connection may always do so. A client with fewer rights
+    /// needs the rights for every subscription of the consumer, and for its will message. If the consumer has no
+    /// subscriptions, a client with fewer rights may not open it.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Records of earlier builds contain no rights.
         guard let rights = record.rights, !includes(rights) else { return true }
@@ -47,9 +47,10 @@ struct ConsumerRights: Equatable, Sendable {
             && allows(.write, record.will.map { [TopicFilter($0.draft.topic)] } ?? [])
     }
 
-    /// If a client may not open the consumer `key`, it gets a separate consumer instead. Returns the key of that
-    /// separate consumer, which only clients with exactly these rights use. Returns nil if `key` identifies a group, or
-    /// if `key` is itself a result of this method.
+    /// Returns the key of the separate consumer that a client gets if it may not open the consumer `key`. Only clients
+    /// with exactly these rights use the separate consumer.
+    ///
+    /// Returns nil if `key` identifies a group, or already identifies a separate consumer.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
         // This byte never occurs in UTF-8, so no client can choose the resulting name.
         let separator: UInt8 = 0xFF

@@ -26,9 +26,9 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// The consumers that have changed since the last call of ``drainChangedKeys()``. When a consumer's record changes,
-    /// the keys of the groups that it subscribes to are added too, because the result of ``isReferenced(_:)`` may have
-    /// changed for them.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. The list also contains the groups
+    /// that these consumers subscribe to, because ``isReferenced(_:)`` may now give a different result for those
+    /// groups.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {

@@ -10,8 +10,8 @@ package struct WriteBudget {
     private static let bytesPerSecond = 4 << 20
     /// The capacity of a bucket, expressed as the time that an empty bucket needs to fill.
     private static let burst: Duration = .seconds(4)
-    /// The minimum of `cleanupCount`, which is the number of buckets at which the full ones are removed. After each
-    /// cleanup, `cleanupCount` is set to twice the number of remaining buckets, but never below this minimum.
+    /// The lowest value of `cleanupCount`. When the number of buckets reaches `cleanupCount`, the full buckets are
+    /// removed. `cleanupCount` then becomes twice the number of remaining buckets, but at least this minimum.
     private static let cleanupMinimum = 64
 
     /// When each user's bucket will be full again.

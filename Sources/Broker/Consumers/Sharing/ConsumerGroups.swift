@@ -83,9 +83,8 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The postponed topics. Each waits until a member that may consume it has room for a message. Members with equal
-    /// rights share one key (``SharingMember/rights``), and a topic is listed under the keys of the members that it
-    /// waits for.
+    /// The postponed topics, keyed by the rights of the members that may consume them (``SharingMember/rights``). A
+    /// topic can be listed under several keys. It resumes when a member with one of those keys has room for a message.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
     /// The postponed topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys, so it
     /// can miss some members that may consume the topic. Without the timer, the topic could wait forever although one
@@ -209,7 +208,7 @@ struct ConsumerGroup {
         members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
-    /// Notes that a topic waits until a member that may consume it has room.
+    /// Records that a topic must wait until a member has room. Only members that may consume the topic count.
     ///
     /// - Returns: whether the caller must start a timer, and then call ``removePolledTopics()``.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {

@@ -34,8 +34,7 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Returns an upper bound for how many of `patterns` can match the same topic, among the topics that this
-        /// filter matches.
+        /// Returns an upper bound for how many of `patterns` match any single topic of this filter.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {

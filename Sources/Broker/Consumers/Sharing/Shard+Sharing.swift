@@ -82,13 +82,14 @@ extension Shard {
         guard let message = record.message, let topic = find(message.topic, &turn), let consumer = consumers[id],
             let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
             consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
-            // The permissions of a deleted topic say nothing about a newer topic with the same name.
+            // If the message has a newer generation, this loop has checked the permissions of a deleted topic.
             topics[topic].definition.generation >= message.generation,
             // After each timeout, the group assigns an unacknowledged message again. Without this limit, the copies
             // would pile up in a member that has stopped acknowledging.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
-        // A node with an older version may assign a table row. Complete it, so that it is not assigned again.
+        // Groups must not deliver table rows, but an older node may still assign one. Report the row as completed, so
+        // that it is not assigned again.
         guard message.row == nil else {
             return turn.send(.returned(assignment, isCompleted: true), to: assignment.dispatcher)
         }
