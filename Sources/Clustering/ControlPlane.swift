@@ -107,7 +107,7 @@ package struct ControlPlane {
         members.filter { $0.state.isLiving && replication.isWritable($0.id) }.map(\.id)
     }
 
-    /// What this node still needs in order to have the registry of its peers.
+    /// How far this node's registry lags behind the registries of its peers.
     ///
     /// - Parameters:
     ///   - held: the positions that this node has received, synced or not.
@@ -121,8 +121,8 @@ package struct ControlPlane {
                 peer.origins.filter { peer[$0, .system] > held[$0, .system] }
             })
         guard behind.isEmpty else {
-            // A peer sends an origin's messages and registry records in one stream, so messages count as progress. So
-            // do the topics of a snapshot, which have no positions.
+            // Received messages count as progress too, because a peer sends them in the same stream as the registry
+            // records. Topics that arrive in a snapshot have no positions, so add the number of topics.
             let positions = behind.flatMap(held.positions(of:))
             return .fetching(progress: positions.reduce(UInt64(topics), &+))
         }

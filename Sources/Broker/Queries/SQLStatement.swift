@@ -97,7 +97,8 @@ package struct SQLStatement: Sendable {
         isSimple = parser.isSimple
         columnsEnd = parser.columnsEnd ?? parser.end
         do throws(SQLError) {
-            // Check the text that SQLite receives, because edits can add terms and put keywords in quotes.
+            // Check the edited text, because SQLite receives that text. The edits can add terms and put keywords in
+            // quotes.
             if !found.edits.isEmpty { tokens = try SQLScanner.tokens(of: Array(self.text().utf8)) }
             try SQLTerms.check(tokens)
         } catch {

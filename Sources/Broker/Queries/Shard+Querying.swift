@@ -171,7 +171,8 @@ extension Shard {
             count += 1
         }
         for query in queries.running(id, of: connection) {
-            // Ending one query starts the next, which can deliver a change of permissions and so end other queries.
+            // This query may have ended already. Ending a query starts the next one, which first applies pending
+            // permission changes. Those changes can end other queries.
             guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
@@ -182,8 +183,8 @@ extension Shard {
 }
 
 extension Principal {
-    /// Whether this principal may read every row that `other` may read, whichever users and groups a row lists as its
-    /// readers.
+    /// Whether this principal has at least the row access of `other`. Each row lists the users and groups that may read
+    /// it, so this compares the user names and the groups.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

@@ -117,8 +117,8 @@ package struct RoutedRequest: Sendable, Equatable {
     package let timeout: Duration
     /// The request's data: one JSON value, exactly as the requester sent it.
     package let payload: [UInt8]
-    /// The permissions under which the requester was allowed to send the request; nil if the requester's or the
-    /// responder's node is too old to compare them.
+    /// The topic's permissions at the time when the requester was authorized. It is nil if the requester's node or the
+    /// responder's node is too old to compare permissions.
     package let permissions: TopicPermissions?
 
     package init(

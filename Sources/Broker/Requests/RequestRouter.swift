@@ -140,7 +140,7 @@ package struct RequestRouter {
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Lets a request wait, so that a change of permissions can reach the loop that lacks it.
+    /// Pauses a request, so that a recent change of permissions has time to reach both event loops.
     private mutating func pause(_ number: UInt64, _ turn: inout Turn) {
         guard let request = requests[number] else { return }
         let duration = request.lastPause.map { min($0 * 2, Self.pauses.longest) } ?? Self.pauses.first
@@ -517,8 +517,8 @@ private struct Responder: Assignee {
     var load: Int { requests.count }
     var isResting: Bool { false }
 
-    /// Whether the responder may get requests to this generation of the topic. An earlier or later topic with the same
-    /// name can belong to another user.
+    /// Whether the responder may get requests for the given generation of the topic. If a topic is deleted and created
+    /// again, the new generation can belong to another user.
     func serves(generation wanted: UInt32) -> Bool { generation == nil || generation == wanted }
 }
 
@@ -527,7 +527,7 @@ private struct PendingRequest {
     let connection: ConnectionID
     let reference: RequestReference
     let topic: TopicName
-    /// The permissions that the topic had when the requester's permission was checked.
+    /// The topic's permissions at the time when the requester was authorized.
     var permissions: TopicPermissions
     let deadline: MonotonicTime
     /// Kept so that the request can be sent to another responder.

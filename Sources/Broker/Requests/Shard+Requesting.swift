@@ -22,9 +22,9 @@ extension Shard {
     ) -> Result<TopicPermissions, Refusal> {
         let principal = sessions[sessionIndex].principal
         guard let topic = find(name, &turn) else {
-            // A missing `$query/translate` topic means that no service translates natural-language questions into SQL.
-            // Reveal this to every user, regardless of permissions, so that clients of the SQLatte query protocol can
-            // be told.
+            // If the topic `$query/translate` is missing, no service translates natural-language questions into SQL.
+            // Clients of the SQLatte query protocol need to know that. So every user may learn that this topic is
+            // missing, regardless of permissions.
             return .failure(
                 name == .translations ? .topicUnknown(name) : refusalOfMissing(name, .write, for: principal))
         }

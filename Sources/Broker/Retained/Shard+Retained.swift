@@ -39,8 +39,8 @@ extension Shard {
         sessions[sessionIndex].deferReply()
         let bytes = reference.pendingBytes + lookup.names.count * MemoryLayout<TopicName>.stride
         sessions[sessionIndex].reads.enqueue(.retained(lookup), bytes: bytes)
-        // Unless this is the first page, wait for the next iteration of the event loop. In this way, a long search does
-        // not block other connections.
+        // For every page after the first, wait for the next iteration of the event loop. This keeps a long search from
+        // blocking other connections.
         guard last == nil else { return turn.schedule(.listing(sessions[sessionIndex].connection), at: .zero) }
         startReads(sessionIndex, &turn)
     }
@@ -82,7 +82,8 @@ extension Shard {
             let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
             let isFull = bytes >= settings.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
             if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
-            // Finish this lookup before another one begins, so that only a few of them hold messages at a time.
+            // Finish this lookup before starting another. An unfinished lookup holds its messages in memory, so only a
+            // few should be in progress at a time.
             sessions[sessionIndex].reads.requeue(.retained(lookup))
         }
         startReads(sessionIndex, &turn)

@@ -16,7 +16,8 @@ package struct Pacing {
 
     /// Starts to count a connection's requests.
     ///
-    /// - Parameter rate: the limit in requests per second, used only if the settings have none. Nil means no limit.
+    /// - Parameter rate: the limit in requests per second; nil for no limit. A limit in the shard's settings overrides
+    ///   it.
     package mutating func opened(_ connection: ConnectionID, rate: Int?, at now: MonotonicTime) {
         guard let rate = requestsPerSecond ?? rate else { return }
         paces[connection] = RequestPace(perSecond: rate, burst: requestBurst ?? rate, at: now)

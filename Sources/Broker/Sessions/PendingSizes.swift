@@ -1,14 +1,14 @@
 import Model
 
-// Estimates of the memory that waiting requests hold, in bytes. They cover the parts whose size the client chooses, and
-// count towards ``ShardSettings/pendingBytesPerConnection``.
+// Estimates of the memory that waiting requests hold, in bytes. An estimate covers the parts of a request whose size
+// the client controls. It counts towards ``ShardSettings/pendingBytesPerConnection``.
 
 extension RequestReference {
     var pendingBytes: Int { id?.count ?? 0 }
 }
 
 extension TopicFilter {
-    /// A wildcard filter also stores each of its levels, in about 32 bytes.
+    /// The estimated memory of the filter. A wildcard filter needs about 32 extra bytes for each level.
     var pendingBytes: Int {
         let levels = exact == nil ? text.utf8.count(where: { $0 == UInt8(ascii: "/") }) + 1 : 0
         return 64 + text.utf8.count + levels * 32
@@ -20,12 +20,13 @@ extension [TopicFilter] {
 }
 
 extension ConsumerSubscription.ID {
-    /// Includes about 128 bytes for the result of subscribing.
+    /// The estimated memory of the id, plus about 128 bytes for the result of subscribing.
     var pendingBytes: Int { 128 + filter.pendingBytes + (group?.utf8.count ?? 0) }
 }
 
 extension Cursor {
-    /// Leaves out the entries that count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
+    /// The estimated memory of the cursor's first 128 entries. Further entries have their own limit,
+    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
     var pendingBytes: Int { (entryCount - excessEntryCount) * 32 }
 }
 
@@ -38,7 +39,8 @@ extension TopicRead {
 }
 
 extension SubscribeTask {
-    /// Does not change while the task exists. The selector and the cursors of a wildcard have their own limits.
+    /// The estimated memory of the task. The value stays the same while the task exists. It excludes the selector and a
+    /// wildcard's cursors, because those have their own limits.
     var pendingBytes: Int {
         var bytes = filter.pendingBytes + reference.pendingBytes
         bytes += channel.identity?.state.count ?? 0

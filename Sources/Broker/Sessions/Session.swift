@@ -33,10 +33,11 @@ package struct Session {
     private(set) var pendingCount = 0
     /// The memory held by waiting requests that are not in ``reads``, in bytes.
     private var heldBytes = 0
-    /// The number of pending consumer requests, and the size of all that have been deferred since there were none.
+    /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
+    /// answered. It is reset when `count` reaches 0.
     private var consumerRequests = (count: 0, bytes: 0)
-    /// The start positions that wildcard subscriptions hold during their setup, plus the queued reads of start
-    /// positions. See ``ShardSettings/pendingStartsPerConnection``.
+    /// The number of start positions that the session's wildcard subscriptions hold during their setup. Each queued
+    /// read of a start position also counts as one. See ``ShardSettings/pendingStartsPerConnection``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
@@ -74,15 +75,15 @@ package struct Session {
     /// Counts a deferred reply as sent.
     mutating func completeDeferredReply() { pendingCount -= 1 }
 
-    /// Like ``deferReply()``, for a consumer request that holds this much data.
+    /// Like ``deferReply()``, for a consumer request that holds `bytes` of data.
     mutating func deferConsumerReply(bytes: Int) {
         deferReply()
         consumerRequests.count += 1
         consumerRequests.bytes += bytes
     }
 
-    /// Counts a consumer's deferred reply as sent. Consumer requests are answered in batches and out of order, so their
-    /// data counts until all are answered.
+    /// Counts a consumer's deferred reply as sent. The bytes of consumer requests are released only when all of these
+    /// requests are answered, because the answers come in batches and out of order.
     mutating func completeConsumerReply() {
         completeDeferredReply()
         consumerRequests.count -= 1

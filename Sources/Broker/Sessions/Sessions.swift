@@ -52,7 +52,8 @@ package struct Sessions {
 
     /// Adds the main session of a connection, and starts to count its requests.
     ///
-    /// - Parameter rate: the limit in requests per second, used only if the settings have none. Nil means no limit.
+    /// - Parameter rate: the limit in requests per second; nil for no limit. A limit in the shard's settings overrides
+    ///   it.
     package mutating func insert(_ session: Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
         pacing.opened(session.connection, rate: rate, at: now)
         return insert(session)
@@ -92,7 +93,7 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].completeConsumerReply() }
     }
 
-    /// Records that one of the connection's requests no longer holds this much data.
+    /// Records that one of the connection's requests has released `bytes` of data.
     mutating func release(bytes: Int, of connection: ConnectionID) {
         if let session = index(of: connection) { self[session].release(bytes: bytes) }
     }

@@ -4,9 +4,9 @@ extension Shard {
     /// Opens the session of a connection.
     ///
     /// - Parameters:
-    /// - principal: nil if the client must still authenticate with its first message.
-    /// - rate: the limit in requests per second, used only if the settings have none. Nil means no limit.
-    /// - dialect: the client's protocol, as shown to operators.
+    ///   - principal: nil if the client must still authenticate with its first message.
+    ///   - rate: the limit in requests per second; nil for no limit. A limit in the shard's settings overrides it.
+    ///   - dialect: the client's protocol, as shown to operators.
     package func open(
         _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int? = nil,
         speaking dialect: String = "", from address: AddressKey = 0, at now: Now, into effects: inout [ShardEffect]
@@ -157,9 +157,9 @@ extension Shard {
         return access.refusal(of: .read, on: state.name, topics.readDefinition(of: state), for: session.principal)
     }
 
-    /// Returns the reason why the session may not read a topic that it named earlier; nil if it still may.
+    /// Checks again that the session may read a topic. Returns nil if it may, and the refusal otherwise.
     ///
-    /// - Parameter generation: the generation that the topic had then; nil accepts any generation.
+    /// - Parameter generation: the topic's generation at the time of the first check; nil accepts any generation.
     func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
         guard let topic = topics.index(of: name), generation == nil || topics[topic].definition.generation == generation
         else { return .topicUnknown(name) }

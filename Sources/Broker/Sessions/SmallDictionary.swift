@@ -55,8 +55,9 @@ struct SmallDictionary<Key: Hashable, Value> {
 }
 
 extension Dictionary {
-    /// Frees the unused capacity once less than an eighth of it is in use. A dictionary never does this by itself, so
-    /// a client could hold memory that no limit counts. The removals since the last resize pay for the copy.
+    /// Shrinks the dictionary if less than an eighth of its capacity is in use. A dictionary never shrinks by itself,
+    /// so without this, a client could hold memory that no limit counts. Shrinking copies the entries, but it happens
+    /// only after many removals, so the average cost stays low.
     mutating func shrinkIfSparse() {
         guard capacity > 16, count < capacity / 8 else { return }
         self = Dictionary(lazy.map { ($0.key, $0.value) }) { first, _ in first }

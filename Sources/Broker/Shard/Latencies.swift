@@ -46,8 +46,8 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum number of entries in `pending`. When `pending` is full, a new measurement joins the latest entry for
-    /// the same kind of latency, and so takes that entry's start time.
+    /// The maximum number of entries in `pending`. At the limit, a new measurement is added to the latest entry for the
+    /// same kind of latency, and uses that entry's start time.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {

@@ -60,8 +60,8 @@ package struct PacedQueue<Element: Hashable> {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
     }
 
-    /// Counts `units` more against the rate limit, which delays later elements. An element normally costs one unit, but
-    /// a subscriber count that is sent to three clients, for example, costs two extra.
+    /// Charges additional units to the rate limit, which delays later elements. An element normally costs one unit. For
+    /// example, sending a subscriber count to three clients costs three units, so the caller passes 2.
     mutating func charge(extra units: Int, at now: MonotonicTime) {
         for _ in 0..<units { _ = bucket.charge(at: now) }
     }

@@ -94,8 +94,8 @@ extension Shard {
         }
     }
 
-    /// Removes a session from the topic's list of live receivers, because the next message excludes that session, and
-    /// everyone on the list gets every message. The session rejoins the list at the end of the batch.
+    /// Takes a session off the topic's list of live receivers, because that session must not get the next message.
+    /// Everyone on the list gets every message. The session rejoins the list at the end of the batch.
     private func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }

@@ -11,8 +11,10 @@ extension Shard {
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
     ///
-    /// - Parameter mayStopEarly: whether to stop at ``ShardSettings/subscriptionUpdatesPerTurn``, and before a request
-    ///   that may change a topic while a loop is busy with earlier changes. See also ``needsPause``.
+    /// If `mayStopEarly` is true, processing stops in these cases:
+    /// - The requests have updated more subscriptions than ``ShardSettings/subscriptionUpdatesPerTurn`` allows.
+    /// - The next request may change a topic, and a loop is still busy with earlier topic changes. See ``needsPause``.
+    ///
     /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
     @discardableResult
     package func execute(
@@ -43,7 +45,8 @@ extension Shard {
         return count
     }
 
-    /// Whether changes to topics must wait until the loop has served its sockets and has called ``loopPaused()``.
+    /// Whether requests that change topics must wait. If so, the loop must first serve its sockets and then call
+    /// ``loopPaused()``.
     package var needsPause: Bool { topicWork.updates.sincePause > settings.subscriptionUpdatesPerTurn }
 
     /// Called when the loop has served its sockets.

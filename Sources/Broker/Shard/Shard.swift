@@ -183,7 +183,7 @@ package final class Shard {
     /// How many of these subscriptions have a wildcard.
     package var wildcardCount: Int { subscriptions.wildcardCount + consumers.wildcardCount }
 
-    /// How many connections are open.
+    /// How many sessions are open, including additional sessions on a connection (branches) and HTTP requests.
     package var sessionCount: Int { sessions.count }
 
     /// Returns the initial value of the counter that generates `replyTo` and `ackId` numbers. The value is
@@ -240,7 +240,8 @@ package final class Shard {
 
     // MARK: Time and durability
 
-    /// The session that a pending read answers; nil if the result is needed even after a session has closed.
+    /// The connection that waits for the result of a pending read. Returns nil for a read that must finish even if its
+    /// connection closes.
     package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
 
     /// Forgets a pending read of a closed session. The shard then expects no result for it.

@@ -20,9 +20,11 @@ package struct ShardSettings: Sendable {
     /// The approximate limit on the memory that a connection's pending requests hold, in bytes; default 32 MiB. The
     /// request that exceeds the limit is still accepted. Further requests are refused.
     package var pendingBytesPerConnection = 32 << 20
-    /// A wildcard subscription that wants earlier messages holds a start position for each of its topics until it is
-    /// live. While a connection holds this many, its next such subscription waits; default 8,192. A position counts
-    /// twice while its read is queued.
+    /// Limits the start positions that a connection's wildcard subscriptions hold during their setup; default 8,192.
+    ///
+    /// A wildcard subscription that asks for earlier messages holds one start position for each matching topic. A
+    /// position counts twice while it waits to be read from the log. At the limit, further subscriptions of this kind
+    /// wait.
     package var pendingStartsPerConnection = 8_192
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
     /// reads are queued.
@@ -30,8 +32,8 @@ package struct ShardSettings: Sendable {
     /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
     /// default 256, which takes about a millisecond.
     package var topicsPerTurn = 256
-    /// Creating, changing or deleting a topic updates every subscription that matches it. After this many updates, a
-    /// client's further requests wait until the loop has served its other clients; default 2,048.
+    /// The maximum number of subscription updates before the event loop pauses to serve other clients; default 2,048.
+    /// Creating, changing or deleting a topic updates every subscription that matches the topic.
     package var subscriptionUpdatesPerTurn = 2_048
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
@@ -64,7 +66,8 @@ package struct ShardSettings: Sendable {
     /// - If an admin creates a topic on first use, for example by publishing to it, the limit is also 25% higher.
     /// - If an admin creates a topic explicitly, only ``topicCeiling`` applies.
     package var topics = 1_000_000
-    /// The most topics that fit into the node's memory; default unlimited. Not even an admin can create more.
+    /// The maximum number of topics that fit into the node's memory; default unlimited. This limit also applies to
+    /// admins.
     package var topicCeiling = Int.max
     /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
     /// connections; default 10,000.
@@ -147,8 +150,8 @@ package struct ShardSettings: Sendable {
     /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
     /// longer than ``takeoverDelay``, because the node must first discover its peers.
     package var firstTakeover: Duration = .seconds(5)
-    /// How many records may be added to `$groups` before an unchanged queue group's record is written again; default
-    /// 10,000. Rewriting the record prevents retention from eventually dropping it.
+    /// How often the record of an unchanged queue group is written again, so that retention does not drop it. The
+    /// interval is measured in records added to `$groups`; default 10,000.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
@@ -174,7 +177,7 @@ package struct ShardSettings: Sendable {
     /// 32 MiB. Further messages are read from the log when a member has room for them.
     package var consumerGroupMessageBytes = 32 << 20
     /// The maximum memory for the cursors that the consumer groups of one user keep on one event loop, in bytes;
-    /// default 64 MiB. At the limit, further groups are suspended, except those with few cursors.
+    /// default 64 MiB. At the limit, further groups are suspended. Groups with few cursors are exempt.
     package var consumerGroupPositionBytes = 64 << 20
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.

@@ -91,7 +91,8 @@ struct Agenda {
     /// The time of the next deadline; the distant future if there is none.
     var nextDeadline: MonotonicTime { deadlines.next }
 
-    /// The session that a pending read answers; nil if the result is needed even after a session has closed.
+    /// The connection that waits for the result of a pending read. Returns nil for a read that must finish even if its
+    /// connection closes.
     func connection(awaiting id: ReadID) -> ConnectionID? {
         guard let purpose = reads[id] else { return nil }
         switch purpose {

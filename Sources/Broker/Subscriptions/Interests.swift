@@ -15,9 +15,11 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left, and are waiting to be withdrawn from the other nodes at a limited
-    /// rate. Whenever this loop adds a new filter, it also withdraws one of these at once. So the other nodes never
-    /// store more filters for this loop than the loop has used at one time.
+    /// The filters that have no subscriptions left. They wait here to be withdrawn from the other nodes at a limited
+    /// rate.
+    ///
+    /// Whenever this loop announces a new filter, it also withdraws one unused filter at once. So the number of this
+    /// loop's filters on the other nodes never exceeds the loop's own peak.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -114,8 +116,8 @@ package struct Interests {
         return id
     }
 
-    /// Called when a subscription stops waiting for the announcement `id`. Removes the announcement, unless it is for a
-    /// filter: other subscriptions may be waiting for the same filter.
+    /// Called when a subscription stops waiting for the announcement `id`. The announcement of a filter is kept,
+    /// because other subscriptions may be waiting for it. Any other announcement is removed.
     package mutating func stopWaiting(for id: InterestID, _ turn: inout Turn) {
         guard let announcement = announcements[id], announcement.filter == nil else { return }
         announcements[id] = nil

@@ -11,7 +11,8 @@ package struct Selector: Hashable {
     let size: Int
     /// Computed once, because thousands of subscriptions can share a selector.
     private let hash: Int
-    /// Identifies `fields`. It is nil if they are so few that checking them is as fast as looking up the result.
+    /// The key under which the result of checking `fields` is cached for a message. It is nil if there are only a few
+    /// fields, because checking them is then as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
 
     /// A condition for a top-level key of the message.
@@ -20,8 +21,9 @@ package struct Selector: Hashable {
         let value: ExpectedJSON
     }
 
-    /// A 128-bit hash of a list of fields. Comparing the lists themselves would take almost as long as checking them.
-    /// A client cannot construct a collision, because `Hasher` has a secret random key.
+    /// A 128-bit hash of a list of fields, used as a cache key. The list itself would be a slow key: comparing two
+    /// lists takes almost as long as checking a message against one. A client cannot construct a collision, because
+    /// `Hasher` has a secret random key.
     fileprivate struct Fingerprint: Hashable {
         private let first: Int
         private let second: Int

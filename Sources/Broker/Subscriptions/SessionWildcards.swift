@@ -21,7 +21,8 @@ struct SessionWildcards {
     private var shapes: [String: Int] = [:]
     /// The number of levels in each shape, summed over all shapes.
     private var levelCount = 0
-    /// The user whose quota the filters count towards: the session's user when it added the first of them.
+    /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
+    /// added.
     private var owner = ""
 
     var isEmpty: Bool { shapes.isEmpty }

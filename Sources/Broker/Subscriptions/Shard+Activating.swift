@@ -26,9 +26,9 @@ extension Shard {
     /// - Returns: false if the subscription must go through the normal setup. That includes a subscription that must be
     ///   refused, because only the normal setup sends refusals.
     func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A subscription with a grant (extra rights on the topic) must use the normal setup. `deliverThroughHeads`
-        // below could end an earlier subscription to the same topic, and that would remove the grant. The normal setup
-        // stores the task first, and a stored task keeps the grant alive.
+        // A subscription with a grant (extra rights on the topic) must use the normal setup, or it could lose the
+        // grant. The call to `deliverThroughHeads` below can end an earlier subscription to the same topic. That
+        // removes the topic's grant unless a stored task still needs it, and only the normal setup stores the task.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -127,8 +127,8 @@ extension Shard {
             task.filter, of: task.connection, at: sessions[sessionIndex].address, from: old, to: task.channel.occupancy,
             &turn)
         // Keep the client's cursors for topics that do not exist yet. They count towards the limit on cursor entries.
-        // Also keep those for topics that the session may not read. Otherwise, a client could use the limit to find out
-        // whether such a topic exists.
+        // Treat topics that the session may not read in the same way. If their cursors did not count, a client could
+        // use the limit to find out whether a private topic exists.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && readable($0.key, sessionIndex) == nil }

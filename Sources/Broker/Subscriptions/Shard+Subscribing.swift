@@ -36,8 +36,9 @@ extension Shard {
         let connection = sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&topics, &turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // Never inherit the grant of an earlier subscription, whose unsubscribe may still be queued. The client's
-        // dialect does not know about that grant, so it would not end the new subscription when the grant expires.
+        // Replace any grant (extra rights on the topic) that an earlier subscription has left. Its unsubscribe may
+        // still be queued. If the new subscription inherited that grant, it would keep running after the grant expires,
+        // because the protocol adapter (dialect) no longer tracks the grant.
         if let name = filter.exact, !channel.grant.isEmpty || !sessions[sessionIndex].principal.grants.isEmpty {
             sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }
@@ -102,8 +103,9 @@ extension Shard {
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                // Keep a subscription that was requested after the unsubscribe. Responders and group members are the
-                // exception: they may have been announced already, and the unsubscribe can withdraw that announcement.
+                // Keep a subscription that was requested after the unsubscribe. But always cancel the setup of a
+                // responder or group member. It may already have been announced to the other nodes, and this
+                // unsubscribe can withdraw the announcement.
                 if id > number, let task = subscriptions[task: id], !task.responds, task.group == nil { continue }
                 abandon(id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
@@ -176,8 +178,8 @@ extension Shard {
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = readRefusal(sessionIndex, topic) else { return }
-        // The error text must not reveal that the topic exists. For a missing topic, the error names `action` as the
-        // forbidden action. So name `action` here too, even though the check that failed was for reading.
+        // The error must not reveal that the topic exists, so it must match the error for a missing topic. That error
+        // says that `action` is forbidden. Report `action` here too, even though it was the read check that failed.
         throw action == .consume ? consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -238,7 +240,8 @@ extension Shard {
                 subscriptions[task: id]!.startCount += 1
                 sessions[sessionIndex].pendingStarts += 1
             }
-            // The queued read counts separately, because it stays in the queue if the task is cancelled.
+            // Count the queued read as well. It needs its own count, because it stays in the queue even if the task is
+            // cancelled.
             sessions[sessionIndex].pendingStarts += 1
             sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))
@@ -288,8 +291,9 @@ extension Shard {
         subscriptions.awaitAnnouncements(of: id, &turn)
     }
 
-    /// Withdraws the announcements of responders and group members that are not live yet, if the topic is gone or they
-    /// have lost their access to it. Their setup continues, and its last step checks the access again.
+    /// Rechecks the responders and group members of a topic whose setup is still running. If the topic is gone or one
+    /// of them has lost access, its announcement is withdrawn. The setup itself continues, and checks the access again
+    /// in its last step.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
         for task in subscriptions.announcingTasks(in: name) {
             guard let sessionIndex = sessions.index(of: task.connection) else { continue }

@@ -66,7 +66,8 @@ extension Shard {
         scheduleTopicWork(&turn)
     }
 
-    /// Lets the session's next postponed wildcard subscription start, if the session holds few start positions.
+    /// Lets the session's next postponed wildcard subscription start. Does nothing while the session is at its limit of
+    /// start positions.
     func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         guard !holdsTooManyStarts(sessionIndex), topicWork.resumePostponed(of: connection) else { return }
@@ -105,7 +106,7 @@ extension Shard {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .startPostponed:
-            // The limit may have been reached again since this job was queued.
+            // The session may have reached its limit of start positions again while this job was queued.
             let isFull = holdsTooManyStarts(sessionIndex)
             guard let id = topicWork.takePostponed(of: sessions[sessionIndex].connection, if: !isFull),
                 let filter = subscriptions[task: id]?.filter
@@ -135,7 +136,8 @@ extension Shard {
         }
         // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
-        // A subscription that has begun its search always finishes it, however many topics it matches.
+        // Postpone a subscription only before it starts to search for topics. A search that has started always
+        // finishes, even if it exceeds the limit on start positions.
         if last == nil, holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection) {
             topicWork.postpone(id, of: task.connection)
             return nil

@@ -1,8 +1,9 @@
-/// Counts the subscriptions that changes to topics have updated. The shard postpones requests when a count is too high.
+/// Counts how many subscriptions were updated because topics changed. The shard postpones requests when a count is too
+/// high.
 package struct SubscriptionUpdates {
     /// The updates during the current batch of requests.
     package private(set) var inBatch = 0
-    /// The updates during the completed batches since the loop last served its sockets.
+    /// The updates since the loop last served its sockets, not counting the current batch.
     package private(set) var sincePause = 0
 
     package init() {}

@@ -9,8 +9,9 @@ package struct TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// The reply to a wildcard subscription lists the matching topics. Once a congested session has been sent this many
-    /// topics in such replies, its next wildcard subscription waits until the client has read them.
+    /// Limits how many topic names a congested session can have in unread replies. The reply to a wildcard subscription
+    /// lists all matching topics. At the limit, the session's next wildcard subscription waits until the client has
+    /// read the earlier replies.
     static let unreadTopicLimit = 4_096
 
     package enum Job {
@@ -126,9 +127,9 @@ package struct TopicWork {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         var followed = followed
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
-            // Continue where the unfinished check stopped, and then wrap around. If every check started at the first
-            // topic, a client could keep restarting the check by changing its token, and so keep receiving the last
-            // topics after it has lost access to them.
+            // Continue where the unfinished check stopped, and then wrap around. A client can restart the check by
+            // changing its token. If every check began at the first topic, repeated restarts could keep the last topics
+            // from ever being checked. The client would then still receive them after losing access.
             if let next = unfinished.followed.first {
                 followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
             }
@@ -200,7 +201,8 @@ package struct TopicWork {
         postponed[connection, default: Deque()].append(id)
     }
 
-    /// Queues a ``Job/startPostponed`` job, unless the session needs none or has one. Returns whether it did.
+    /// Queues a ``Job/startPostponed`` job if the session has a postponed subscription. At most one such job is queued
+    /// for a session. Returns whether a job was added.
     mutating func resumePostponed(of connection: ConnectionID) -> Bool {
         guard hasPostponed(connection), resuming.insert(connection).inserted else { return false }
         append(.startPostponed, of: connection)
@@ -226,8 +228,8 @@ package struct TopicWork {
         _modify { yield &activations[connection] }
     }
 
-    /// Called before a session starts to follow a topic. If a wildcard subscription of the session is still collecting
-    /// its topics and matches this one, adds the topic to that subscription.
+    /// Called before a session starts to follow a topic. The session may have a wildcard subscription that is still
+    /// collecting its topics. If that wildcard matches the topic, the topic is added to the collection.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     mutating func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {

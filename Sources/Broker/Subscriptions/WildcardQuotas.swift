@@ -3,14 +3,14 @@
 /// When a topic is created or changed, the loop searches the wildcards of all sessions, and then visits each
 /// subscription that matches. A limit for each connection is not enough, because a user can open many connections.
 struct WildcardQuotas {
-    /// How many levels the deep shapes of one user can have in total. This bounds the time to search the wildcards. A
-    /// shape is deep if it has more than ``ConsumerLimits/shallowLevels`` levels. Each shape counts once, however many
-    /// sessions use it.
+    /// Limits the total number of levels in one user's deep shapes. A shape is deep if it has more than
+    /// ``ConsumerLimits/shallowLevels`` levels. Each shape counts once, even if many sessions use it. The limit bounds
+    /// the time to search the wildcards.
     static let deepLevelsPerUser = 2_048
     /// How many shapes a session can have before further ones count towards ``extraShapesPerUser``.
     static let freeShapesPerSession = 16
-    /// How many shapes beyond ``freeShapesPerSession`` the sessions of one user can have in total. This bounds the
-    /// number of subscriptions that can match one topic.
+    /// The maximum number of extra shapes in all sessions of one user. A session's extra shapes are those beyond
+    /// ``freeShapesPerSession``. The limit bounds the number of subscriptions that can match one topic.
     static let extraShapesPerUser = 1_024
 
     private struct Usage {

@@ -54,8 +54,9 @@ package struct RowDeletions {
         return batch
     }
 
-    /// Refuses the publishes queued for a table that was deleted, or replaced by a concurrent creation. The topic that
-    /// has its name now may have other permissions, or may be a stream, which hides no rows.
+    /// Refuses the publishes that are queued for a table, because the table was deleted or replaced by a concurrent
+    /// creation. They must not go to a new topic with the same name. That topic may have other permissions, or may be a
+    /// stream, which shows every message to all its readers.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)

@@ -49,9 +49,9 @@ extension Shard {
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
-    /// Whether a user who is not an admin may read a report about a schedule. The user must be the schedule's creator,
-    /// or someone who may read every message in the schedule's topics. The creator must still have the rights that the
-    /// schedule ran with.
+    /// Whether a user who is not an admin may read a report about a schedule. One of these must be true:
+    /// - The user created the schedule, and still has the rights that the schedule ran with.
+    /// - The user may read every message in the schedule's topics.
     private func isReportReadable(_ message: Message, _ readers: ScheduleReport.Readers, by principal: Principal)
         -> Bool
     {
@@ -74,7 +74,8 @@ extension Shard {
         }
         let current = audience.topics.compactMap { topics[$0] }
         let definitions = current.map { topics.readDefinition(of: $0) }
-        // A deleted topic with the same name may have been private.
+        // Check that the topics were not deleted and created again since the report. The old topics may have been
+        // private, even if the new ones are not.
         let areSameTopics =
             current.count == audience.topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
@@ -89,7 +90,7 @@ extension Shard {
     /// Returns the delete event that a client receives when it loses read access to a row.
     static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
         let record = item.record
-        // The name of the session would reveal who wrote the hidden version.
+        // Omit the session id, because it would reveal who wrote the hidden version of the row.
         let source = message.source == Message.databaseSource ? message.source : ""
         let end = Message(
             topic: message.topic, generation: message.generation, offset: message.offset,

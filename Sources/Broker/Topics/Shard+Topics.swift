@@ -90,8 +90,9 @@ extension Shard {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
         guard let topic = authorize(action, name, reference, sessionIndex, &turn) else { return }
-        // The new topic copies the permissions that this node knows. A node that is cut off may have missed a change
-        // that made the topic private, and the copy would undo that change for good.
+        // Require a majority, because the new topic copies its permissions from this node's definition. If this node is
+        // cut off, it may have missed a change that made the topic private. The copy would then undo that change
+        // permanently.
         guard peers.reachable.count + 1 > ledger.memberCount / 2 else {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return refuse(action, refusal, reference, sessionIndex, &turn)

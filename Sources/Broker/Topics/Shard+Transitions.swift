@@ -32,8 +32,8 @@ extension Shard {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         joinWaiting(topic, &turn)
-        // Members that waited for the topic may have left, or may not be allowed to read it. Its owner must not see
-        // their states.
+        // Announce pending departures at once. A presence member that waited for this topic may have left, or may not
+        // be allowed to read the topic. The topic's owner must not see the state of such a member.
         presence.announceDepartures(from: definition.name, &turn)
     }
 

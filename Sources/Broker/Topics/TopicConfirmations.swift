@@ -15,9 +15,10 @@ import Model
 /// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
 /// confirms all writes that were made before the round began.
 ///
-/// A round normally gives up on a slow peer. But the creator of a private topic is about to publish secrets, and the
-/// slow peer may have an earlier creation by another user. So such a creation succeeds only if this node has at least
-/// the records that each reachable peer had when it first answered.
+/// A round normally stops waiting for a slow peer after a timeout. That is not safe when a private topic is created.
+/// Another user may have created the same topic earlier on the slow peer, and could then read the client's secrets. So
+/// for a private topic, this node must at least have the records that each reachable peer had at its first answer.
+/// Otherwise, the creation fails.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
@@ -33,7 +34,8 @@ struct TopicConfirmations {
 
     /// After this time, a round ends without the peers that have not confirmed it.
     private static let timeout = Duration.seconds(2)
-    /// After this time, the creation of a private topic fails if a reachable peer may still have an earlier one.
+    /// How long the creation of a private topic waits for a peer's records. After this time, the creation fails,
+    /// because another user may have created the same topic earlier on that peer.
     private static let privateTimeout = Duration.seconds(10)
     /// How long rounds ignore a peer after a timeout. Otherwise a peer with a full disk would delay every write.
     private static let laggingTime = Duration.seconds(10)
@@ -46,7 +48,7 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// Whether the round has ended although a reachable peer may have an earlier write that this node lacks.
+        /// True if the round timed out while this node may still lack an earlier write from a reachable peer.
         var isInDoubt = false
 
         fileprivate var createsPrivateTopic: Bool {
@@ -80,15 +82,17 @@ struct TopicConfirmations {
         /// node's registry records up to `position`. The value then holds that answer, until this node has also
         /// received the peer's records.
         var unconfirmed: [NodeID: RegistryProgress?]
-        /// The first answer of each peer that did not have this node's records yet.
+        /// For each peer, its first answer that said that it does not have this node's records yet.
         var earlyAnswers: [NodeID: RegistryProgress] = [:]
         var interval = probeInterval.lowerBound
 
-        /// Whether an unconfirmed peer may have records from before the round that this node lacks.
+        /// Whether this node may lack records that an unconfirmed peer wrote before the round began.
         func mayLackRecords(of peers: Peers, in ledger: any Ledger) -> Bool {
             unconfirmed.contains { node, progress in
                 guard let answer = progress ?? earlyAnswers[node] else {
-                    // A peer with a full disk cannot answer. But it creates no topics, and still sends its records.
+                    // The peer has not answered, so assume that records are missing. The exception is a peer with a
+                    // full disk. It cannot answer, but it creates no topics either, and it still sends its existing
+                    // records.
                     return !peers.unwritable.contains(node)
                 }
                 return ledger.registryPosition(of: answer.origin) < answer.position
@@ -162,8 +166,9 @@ struct TopicConfirmations {
         return []
     }
 
-    /// Forgets a confirmed write. Returns a refusal if another client's write has overridden it, or if it creates a
-    /// private topic and is in doubt.
+    /// Forgets a write whose round has ended. Returns a refusal in these cases:
+    /// - Another client's write has overridden it.
+    /// - It creates a private topic, and a peer may have created the same topic earlier.
     ///
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
@@ -214,7 +219,7 @@ extension Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client whose new private topic may still lose against another user's creation.
+    /// The error for a client whose new private topic is unconfirmed: another user may have created it first on a peer.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "

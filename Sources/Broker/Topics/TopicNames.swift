@@ -6,8 +6,8 @@ import Model
 struct TopicNames {
     static let pieceLimit = 512
 
-    /// The topics in the order of their names, split into non-empty arrays. A reference to a shared definition takes a
-    /// third of the memory of a name.
+    /// The topics in the order of their names, split into non-empty arrays. The arrays hold definitions instead of
+    /// names to save memory: a definition is a shared reference, and takes a third of the size of a name.
     private var pieces: [[TopicDefinition]] = []
 
     mutating func insert(_ topic: TopicDefinition) {

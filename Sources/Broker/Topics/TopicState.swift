@@ -39,8 +39,8 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Skips partitions that the client has read to their
-    /// end.
+    /// Whether this loop has delivered every message up to `cursor`. Ignores the partitions that `cursor` marks as
+    /// completely read.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }

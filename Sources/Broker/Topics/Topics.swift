@@ -47,8 +47,9 @@ package struct Topics {
     /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the whole struct.
     mutating func indexWithoutCopying(of name: TopicName) -> TopicIndex? { index(of: name) }
 
-    /// Skips the messages that nobody on this loop reads, and marks them as delivered. Starts at the index `start`, and
-    /// stops at the first other record. This is several times faster than delivering them one by one.
+    /// Skips the messages that nobody on this loop reads, and marks them as delivered. This is several times faster
+    /// than delivering them one by one. Starts at the index `start`, and stops at the first record that cannot be
+    /// skipped.
     ///
     /// - Returns: the index of the first record that the shard must handle itself.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int) -> Int {

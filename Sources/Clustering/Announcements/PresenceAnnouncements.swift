@@ -4,10 +4,10 @@ import Model
 ///
 /// A peer's announcements are kept as long as the peer is considered alive.
 ///
-/// Announcements are in no journal, so they can overtake a change to their topic, such as making it private. To prevent
-/// a leak, the entry of a member or a typing user carries the ``TopicVersion`` that the announcing node knew. The
-/// receiving node holds the entry back until its own registry has reached that version. It also removes the entries of
-/// a topic when the topic is deleted.
+/// Announcements travel separately from replicated records. So an announcement can arrive before an earlier change to
+/// its topic, such as one that makes the topic private. To prevent a leak, the entry of a member or a typing user
+/// carries the ``TopicVersion`` that the announcing node knew. The receiving node holds the entry back until its own
+/// registry has reached that version. When a topic is deleted, the receiving node removes the topic's entries.
 package struct PresenceAnnouncements {
     /// Returns the registry's entry for a topic name; nil if no topic has had this name.
     package typealias TopicLookup = (TopicName) -> TopicEntry?
@@ -113,7 +113,8 @@ package struct PresenceAnnouncements {
     ) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         for change in changes {
-            // A change replaces the waiting entry with the same key. Until the new entry is shown, the old one stays.
+            // Discard any older entry for this key that is still held back. An entry that is already visible stays
+            // visible until the new entry is applied.
             peers[peer]?.discardHeld(change.key)
             switch change.standing(topics) {
             case .current: shifts += apply([change], of: peer)
@@ -148,17 +149,19 @@ package struct PresenceAnnouncements {
 
     // MARK: Changes to topics
 
-    /// Call this after a record has changed the registry. Removes the entries of a deleted topic, and shows the entries
-    /// that have waited for the record.
+    /// Call this after a record has changed the registry. Removes the entries of a deleted topic, and applies the
+    /// entries that were held back until this record arrived.
     package mutating func registryChanged(by item: Sequenced, topics: TopicLookup) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         var name = item.transition?.name
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // A change that repeats the current settings causes no transition, but entries may be waiting for it.
+        // A record that repeats a topic's current settings has no `transition`, so take the name from its body. Entries
+        // may be held back until this record arrives.
         if case .topic(let change) = item.record.body { name = change.name }
-        // After a purge, a node can learn of a deletion without learning the topic's name.
+        // After a purge, the record of a deletion may have only the topic's fingerprint and not its name. Look for the
+        // name among the entries that are held back.
         if name == nil, case .purge(.forgotten(let fingerprint, _)) = item.record.body {
             name = peers.values.compactMap { $0.heldName(fingerprint) }.first
         }
@@ -170,7 +173,8 @@ package struct PresenceAnnouncements {
         return shifts
     }
 
-    /// Removes the entries that readers can see in a topic, if they belong to `generation` or an earlier one.
+    /// Removes a topic's members and typing users. Only entries for `generation` or an earlier generation of the topic
+    /// are removed.
     private mutating func removeEntries(
         of name: TopicName, through generation: UInt32, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -226,7 +230,8 @@ package struct PresenceShift: Sendable {
 }
 
 extension TopicName {
-    /// The topic whose permissions decide who may read this one.
+    /// The topic whose permissions decide who may read this topic. For a dead-letter topic, that is its source topic.
+    /// Otherwise it is the topic itself.
     var governingTopic: TopicName { deadLetterSource ?? self }
 }
 
@@ -236,7 +241,7 @@ extension PresenceChange {
         case current
         /// The entry belongs to a deleted topic.
         case obsolete
-        /// The entry's node knew a change to the topic that this node has not received yet.
+        /// The entry must wait. It depends on a change to its topic that this node has not received yet.
         case early(PresenceEntry)
     }
 
@@ -250,8 +255,8 @@ extension PresenceChange {
         return isReached ? .current : .early(entry)
     }
 
-    /// Adds what this node knows about the topic to a change of one of its own clients. If the entry's topic has been
-    /// deleted in the meantime, returns a removal instead.
+    /// Adds this node's version of the topic to a presence change of a local client. If the topic has been deleted in
+    /// the meantime, returns a removal instead.
     fileprivate func withTopicVersion(_ topics: PresenceAnnouncements.TopicLookup) -> PresenceChange {
         guard case .set(let key, var entry) = self, key.scope.kind.isShownToReaders else { return self }
         if case .obsolete = standing(topics) { return .remove(key) }

@@ -37,7 +37,8 @@ struct PresenceSet: Equatable {
         }.sorted { $0.key < $1.key }
     }
 
-    /// The changes that remove the members and typing users of a topic's generation and of all earlier ones.
+    /// Returns the changes that remove a topic's members and typing users. Only entries for `generation` or an earlier
+    /// generation of the topic are included.
     func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
         [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
             let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in
@@ -90,10 +91,11 @@ struct PeerPresence {
     private(set) var set = PresenceSet()
     /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
-    /// The entries that wait for a change to a topic, by the name of that topic. They are not in `set` yet.
+    /// The entries that are held back until a change to a topic reaches this node, keyed by that topic's name. They are
+    /// not in `set` yet.
     private var held: [TopicName: [PresenceKey: PresenceEntry]] = [:]
     private var heldCount = 0
-    /// The keys of `held`, by their fingerprints.
+    /// The topic names in `held`, keyed by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
     /// The maximum number of presence entries that are kept for one peer. The same limit applies separately to the
@@ -145,14 +147,15 @@ struct PeerPresence {
         guard held[name]?.removeValue(forKey: key) != nil else { return }
         heldCount -= 1
         guard held[name]?.isEmpty == true, let index = held.index(forKey: name) else { return }
-        // The stored name can be another Unicode spelling, with another fingerprint.
+        // Use the fingerprint of the stored key and not that of `name`. The two strings can be equal but differ in
+        // their Unicode encoding, which gives them different fingerprints.
         heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
     }
 
-    /// The name of the topic with this fingerprint, if entries wait for it.
+    /// The name of the topic with this fingerprint; nil if no entries are held back for that topic.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
-    /// The waiting entries that a change to this topic may concern, sorted by key.
+    /// The held-back entries that may be waiting for a change to this topic, sorted by key.
     func heldChanges(concerning name: TopicName) -> [PresenceChange] {
         let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
         return changes.sorted { $0.key < $1.key }.map { .set($0.key, $0.value) }

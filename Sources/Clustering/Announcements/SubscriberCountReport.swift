@@ -2,8 +2,8 @@ import Model
 
 /// The subscriber counts that a node sends to its peers, and the time until it counts again.
 ///
-/// The control plane encodes a report for each peer, and decodes the report of each peer. Replication waits meanwhile.
-/// So a report has a limited size, and a node with many subscribed topics reports less often.
+/// The control plane encodes a report for each peer, and decodes the report of each peer. This work blocks replication.
+/// To keep it short, a report has a limited size, and a node with many subscribed topics reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.
     package static let maximumTopics = 30_000
@@ -11,7 +11,7 @@ package struct SubscriberCountReport: Sendable {
     package static let maximumBytes = LaneItem.wholeBytes
     /// The longest time between two reports, in seconds.
     package static let maximumInterval = 10
-    /// The interval grows by one second for each this many bytes of counts.
+    /// The interval grows with the size of the counts: by one second for every 128 KiB.
     private static let bytesPerSecond = 128 * 1_024
 
     private typealias Entry = (key: TopicName, value: UInt64)
@@ -31,7 +31,8 @@ package struct SubscriberCountReport: Sendable {
 
     /// The largest counts that fit into a report.
     private static func largest(of all: [TopicName: UInt64]) -> [TopicName: UInt64] {
-        // Sorting a million topics would take seconds. So the candidates are cut down whenever they have doubled.
+        // Sorting a million topics would take seconds. So collect at most twice `maximumTopics` candidates, then drop
+        // the lower half, and repeat.
         var candidates: [Entry] = []
         var cutoff: Entry?
         for entry in all {

@@ -62,7 +62,7 @@ package struct Membership: Sendable {
 
     // MARK: Joining
 
-    /// Whether a node that is not known yet may be running at one of the addresses to join.
+    /// Whether an unknown node may be running at one of the seed addresses.
     package var hasUnknownSeeds: Bool { seeds.hasUnknown(members: view.others) }
 
     /// Sets the addresses at which other nodes may be found. Replaces earlier ones.
@@ -83,8 +83,8 @@ package struct Membership: Sendable {
         seeds.answered(hostPort, by: node)
         let address = ProcessAddress(node: node, boot: boot, hostPort: hostPort)
         if node == local.id {
-            // The peer has this node's id. Unless the peer is this very process, ping it. The answer shows which of the
-            // two processes started first.
+            // The peer has this node's id. If the peer is another process, ping it. The answer shows which of the two
+            // processes started first.
             if boot != local.boot { send(.ping(pingNumbers.next()), to: address, into: &effects) }
             return
         }

@@ -48,7 +48,8 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
-    /// Whether one of the addresses belongs neither to this node nor to a known member, living or not.
+    /// Whether any seed address may belong to an unknown node. This node and all listed members count as known, even
+    /// members that are not alive.
     package func hasUnknown(members: MemberList) -> Bool {
         seeds.contains { seed in
             guard let met = seed.met else { return !members.members.contains { $0.gossip == seed.hostPort } }

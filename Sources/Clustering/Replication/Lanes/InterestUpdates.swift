@@ -6,12 +6,11 @@ import Model
 /// these topics for a new wildcard, it scans its memory topics. The scan runs in slices, so that it does not block the
 /// control plane. All changes that arrive during a scan are merged, and share the next scan.
 ///
-/// A change takes effect only at the end of its scan. So the peer sees the same as if the change had been delayed in
-/// the network.
+/// A change takes effect only at the end of its scan. To the peer, this looks like an ordinary network delay.
 struct InterestUpdates {
     private var scan: Scan?
-    /// The sum of the changes that wait for the next scan. It holds only filters that the peer has now, or had at the
-    /// version of `scan`.
+    /// The changes that wait for the next scan, merged into one. Its size is bounded, because a filter that is added
+    /// and then removed again leaves no entry.
     private var waiting: Change?
     /// How many more topics the current slice may check.
     private var allowance = 0
