@@ -112,7 +112,7 @@ extension Shard {
 
     /// Makes sure that a group is stored durably, as a ``GroupRecord``, before a member joins. Only groups whose
     /// members acknowledge messages are stored. A new group's record contains its start position and must reach a
-    /// majority of the nodes. From then on, the group loses no messages.
+    /// majority of the replicas. From then on, the group loses no messages.
     func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

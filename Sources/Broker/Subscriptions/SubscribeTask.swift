@@ -17,7 +17,7 @@ package struct SubscribeTask {
     let group: Command.GroupOptions?
     let holdsInterest: Bool
     let channel: ChannelOptions
-    /// Whether the queue group's record is stored on a majority of the nodes.
+    /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
     /// The generation of the topic for which the queue group was recorded; nil if the group has no record.
     var groupGeneration: UInt32?
