@@ -93,8 +93,8 @@ final class HTTPStream: Channel, ChannelCore {
         if !isOpen { call.close() }
     }
 
-    /// Ends the registered command, if there is one. Call it when a request is finished. The response's body cannot do
-    /// this, because the response to a HEAD request has no body.
+    /// Ends the registered command, if there is one. Call it when a request is finished. This cleanup cannot be left to
+    /// the code that writes the response body, because the response to a HEAD request has no body.
     func closeCall() { call.withLock { $0.take() }?.close() }
 
     /// Passes received bytes to the HTTP handlers.

@@ -37,8 +37,9 @@ extension RESTEndpoint {
         return .seconds(seconds)
     }
 
-    /// Creates a response that says whether the node is drained. `window` is the time within which the clients are
-    /// moved to other nodes; nil if the node is not drained.
+    /// Creates a response that says whether the node is drained.
+    ///
+    /// - Parameter window: how long the node has to move its clients to other nodes. Pass nil if it is not drained.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

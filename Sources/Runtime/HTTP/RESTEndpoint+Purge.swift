@@ -3,8 +3,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 
-/// `POST /api/v1/cluster/purge`: frees memory by making every node keep only a short hash of each deleted topic's name,
-/// instead of the full name.
+/// `POST /api/v1/cluster/purge`: frees memory on every node by replacing the names of deleted topics with short hashes.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {
         let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), request, context) {

@@ -79,7 +79,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Returns a refusal if a run of the schedule would lack a right. The users file limits the rights of each run.
+    /// Returns a refusal if `creator` may not run the schedule. As in a real run, the check ignores roles and groups
+    /// that the users file no longer gives to `creator`.
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
         await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }

@@ -168,8 +168,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Publishes a message for a client written for Daptin, another server whose API this endpoint imitates. The body
-    /// is `{"attributes": {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
+    /// Publishes a message through an imitation of the API of Daptin, another server. The request body is
+    /// `{"attributes": {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

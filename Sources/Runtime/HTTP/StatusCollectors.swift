@@ -35,18 +35,19 @@ struct StatusCollectors: Sendable {
     }
 }
 
-/// Collects a value for any number of callers, with only one collection in flight.
+/// Computes a value once for many concurrent callers. Only one computation runs at a time.
 ///
-/// A caller that arrives meanwhile waits for the next collection. So no value is older than the call that returns it.
+/// A caller that arrives during a computation waits for the next one, so it never gets a value from before its call.
 actor SharedCollector<Value: Sendable> {
     private let collect: @Sendable () async -> Value
-    /// At most one entry for each HTTP connection, so the connection limits also limit this list.
+    /// The callers that wait for the next value. Each HTTP connection adds at most one entry, so the limit on
+    /// connections also bounds this list.
     private var waiting: [CheckedContinuation<Value, Never>] = []
     private var isCollecting = false
 
     init(_ collect: @escaping @Sendable () async -> Value) { self.collect = collect }
 
-    /// Returns the result of the next collection that starts.
+    /// Returns a value whose computation started after this call.
     func next() async -> Value {
         await withCheckedContinuation { (continuation: CheckedContinuation<Value, Never>) in
             waiting.append(continuation)

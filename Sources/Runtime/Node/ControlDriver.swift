@@ -168,7 +168,8 @@ package final class ControlDriver: Sendable {
 
     /// Enqueues sequenced records without waking the loop. Returns whether the caller must call ``wake()``.
     ///
-    /// If no peer is connected, the records stay in the inbox until another kind of input arrives or 1 MiB is queued.
+    /// While no peer is connected, records are not urgent. They wait in the inbox until 1 MiB is queued, or until
+    /// another input wakes the loop.
     ///
     /// - Parameter bytes: approximate size of the batch in memory.
     func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {

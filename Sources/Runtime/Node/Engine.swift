@@ -154,8 +154,8 @@ package final class Engine: Sendable {
         return (empty, next, log, nothing)
     }
 
-    /// Contacts the nodes in the `join` setting, waits for the registry of the peers (see ``StartupWait``), and starts
-    /// to run schedules. Stops waiting when `isOver` returns true.
+    /// Joins the cluster. Contacts the nodes in the `join` setting, waits for their list of topics, members and
+    /// schedules (see ``StartupWait``), and then starts to run schedules. The wait ends early if `isOver` returns true.
     package func join(unless isOver: () -> Bool) async throws {
         if !settings.join.isEmpty {
             membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
@@ -174,7 +174,8 @@ package final class Engine: Sendable {
             }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
-            // The peers already leave some schedules to this node. A longer delay would skip their runs.
+            // If joining is slow, start running schedules before it finishes. The peers already expect this node to run
+            // its share of them, and a run that is later than `misfireWindow` is skipped.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
         }
@@ -275,8 +276,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs a warning when the system clock jumps. The node's own clock ignores such a jump at first, so this also logs
-    /// when the two clocks agree again.
+    /// Logs a warning when the system clock jumps. The node's own clock does not follow the jump at first. Logs a
+    /// notice when the two clocks agree again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

@@ -35,9 +35,9 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // Wake the control plane if an event loop waits for replication. `isAwaited` can be false even then: for
-            // example, a client may resend a message that nobody waited for, and now ask for a `replicated` ack. (An
-            // event loop that starts waiting after this sync wakes the control plane itself.)
+            // Wake the control plane if an event loop waits for replication. Checking `isAwaited` is not enough: a
+            // client can publish a message without waiting, then resend it and ask for a `replicated` ack. If an event
+            // loop starts waiting after this sync, that loop wakes the control plane itself.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -35,7 +35,8 @@ final class MembershipDriver: Sendable {
         self.clock = clock
     }
 
-    /// Starts to take part in gossip. Earlier packets are dropped, as if the network had lost them.
+    /// Starts to take part in gossip. Packets that arrived before this call are dropped, as if the network had lost
+    /// them.
     func start(_ socket: GossipSocket) {
         state.withLock { state in
             state.socket = socket

@@ -131,11 +131,12 @@ package enum Node {
             }
             mqttListeners = try await bindMQTTPorts(front, configuration, logger)
             warn(configuration, logger)
-            // Joining can take minutes, and the data of the peers may fill the memory meanwhile.
+            // Start watching memory before joining the cluster. Joining can take minutes, and the data that arrives
+            // from peers during that time could fill the memory.
             memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
                 Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
             }
-            // All ports are bound first, so that a node that cannot start does not become a member.
+            // Join only after all ports are bound. Otherwise a node that fails to start could become a cluster member.
             try await engine.join { start.isStopRequested }
             await endpoint?.close()
             endpoint = nil
@@ -177,8 +178,8 @@ package enum Node {
         return outcome ?? .stopped
     }
 
-    /// Opens the MQTT-only ports. If a default port is unavailable, it is skipped without an error. This can happen
-    /// when several nodes run on one machine.
+    /// Opens the MQTT-only ports. Skips a default port that is unavailable, as happens when several nodes run on one
+    /// machine.
     private static func bindMQTTPorts(
         _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
     ) async throws -> [FrontListener] {

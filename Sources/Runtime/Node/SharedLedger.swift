@@ -33,9 +33,10 @@ package final class SharedLedger: Sendable {
     private let restart: UInt64
     /// The oldest version of the inter-node wire format that a live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
-    /// See ``Ledger/lastTopicChange``. Loops read it for every input, so reading it takes no lock.
+    /// See ``Ledger/lastTopicChange``. It is atomic so that event loops, which read it for every input, need no lock.
     let lastTopicChange = Atomic<UInt64>(0)
-    /// False if no loop has a backlog of changes to topics. Loops ask for every request, and this saves them the lock.
+    /// False if no event loop has a backlog of topic changes. The loops check for a backlog on every request, and this
+    /// flag lets them skip the lock when there is none.
     private let mayHaveTopicChangeBacklog = Atomic(false)
 
     private struct State {
@@ -85,7 +86,7 @@ package final class SharedLedger: Sendable {
     /// Makes this node refuse new topics and rows from its clients, or accept them again.
     func setShortOfMemory(_ isShort: Bool) { state.withLock { $0.sequencer.isShortOfMemory = isShort } }
 
-    /// Sets the topics in which this node refuses new messages from its clients.
+    /// Sets which topics refuse new messages from this node's clients because the log's index is out of memory.
     func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
 
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
@@ -413,7 +414,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         }
     }
 
-    /// How many topics are looked up while the lock is held. All publishers wait meanwhile.
+    /// The maximum number of topics to look up each time the lock is taken. It is limited because holding the lock
+    /// blocks all publishers.
     private static let topicsPerLock = 1_024
 
     private func highWatermarks(of topics: ArraySlice<TopicDefinition>) -> [HighWatermark] {

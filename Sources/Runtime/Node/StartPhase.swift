@@ -20,7 +20,8 @@ final class StartPhase: Sendable {
     /// Whether the node is about to stop, because of a signal or after ``abandon()``.
     var isStopRequested: Bool { isRequested.load(ordering: .relaxed) || isAbandoned.load(ordering: .relaxed) }
 
-    /// Notes that the node has failed or was removed from its cluster. This holds until the next ``markStarting()``.
+    /// Records that the node must stop because it has failed or was removed from its cluster. ``markStarting()`` clears
+    /// this state.
     func abandon() { isAbandoned.store(true, ordering: .relaxed) }
 
     /// Records the stop request. Ends the process if the node is still starting.

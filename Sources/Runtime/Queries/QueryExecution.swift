@@ -74,8 +74,8 @@ final class QueryExecution {
         }
     }
 
-    /// Kills the worker and waits for its end. Call it before the client learns that the query is over: the client may
-    /// start its next query at once, and this one counts against its limits until the worker is gone.
+    /// Kills the worker and waits for it to exit. Call it before telling the client that the query is over. The client
+    /// may start a new query at once, and the old query counts against the client's limits until its worker exits.
     func stopWorker() { process.stop() }
 
     private func send(_ bytes: [UInt8]) throws(QueryStop) {
@@ -113,7 +113,8 @@ final class QueryExecution {
         for reader in readers { try reader.finishPass() }
     }
 
-    /// Throws if the worker has ended while it was waiting. A worker that waits sends nothing.
+    /// Throws if the worker exited while it was waiting for the node. A waiting worker sends nothing, so a readable
+    /// socket means that the worker has failed.
     func checkWorker() throws(QueryStop) {
         if process.socket.isReadable { throw workerFailure(process.stop()) }
     }

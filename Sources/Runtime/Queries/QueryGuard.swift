@@ -60,7 +60,8 @@ final class QueryGuard: @unchecked Sendable {
 
     func beginPass() { passRows = 0 }
 
-    /// One more than the number of rows that the limits still allow. The extra row shows that a limit is exceeded.
+    /// The number of rows that the limits still allow, plus one. If the query produces that extra row, it has exceeded
+    /// a limit.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

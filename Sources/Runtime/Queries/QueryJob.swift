@@ -16,8 +16,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private static let flushDelay: Duration = .milliseconds(200)
     /// The maximum number of result rows that a live query keeps in order to detect changes in its next result.
     private static let rememberedRows = 10_000
-    /// A result row counts towards the query's memory if its JSON is larger than this: 2 MiB. The size of a chunk
-    /// limits the memory of smaller rows.
+    /// A result row is large if its JSON exceeds this size: 2 MiB. Only large rows count towards the query's memory
+    /// limit. The memory of smaller rows is already bounded by the chunk size.
     private static let largeRowBytes = 2 << 20
 
     private let task: QueryTask
@@ -46,7 +46,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     // The properties below need no lock: only the thread that currently runs the query uses them.
     private var execution: QueryExecution?
-    /// The rows of the worker's last report that are not processed yet, and the state of the worker after these rows.
+    /// `reported` holds the unprocessed rows from the worker's last report. `workerState` is the state that the worker
+    /// reached after producing those rows.
     private var reported: ArraySlice<QueryRow> = []
     private var workerState = WorkerReport.State.running
     private var rows: [QueryRow] = []
@@ -226,8 +227,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
-    /// A column name up to this length does not count toward a row's estimated size. Of a longer name, only the excess
-    /// counts: a name of 40 bytes adds 8.
+    /// A row's estimated size includes its column names, except for this many bytes of each name. For example, a name
+    /// of 40 bytes adds 8.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -247,8 +248,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.rows += 1
     }
 
-    /// Reserves memory for a large row until the client has read it. The event loop needs the row's JSON twice: as text
-    /// and as a frame.
+    /// Reserves memory for a large row until the client has read it. Reserves twice the size of the row's JSON, because
+    /// the event loop holds two copies: the text and the frame.
     private func reserveIfLarge(_ row: QueryRow, _ size: Int) throws(QueryStop) {
         guard nameBytes + size * QueryValue.longestEscape > Self.largeRowBytes else { return }
         let jsonSize = row.values.reduce(nameBytes) { $0 + $1.jsonSize }
@@ -348,7 +349,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
-        // `resume()` also leads here. Without this check, each call would start another endless series of timers.
+        // Start a timer only if none is pending. `resume()` also reaches this code, and each call would otherwise start
+        // another endless series of timers.
         guard !control.withLock({ exchange(&$0.hasCheckTimer, with: true) }) else { return }
         _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in
             self?.control.withLock { $0.hasCheckTimer = false }
@@ -358,7 +360,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 }
 
 extension ResultShape {
-    /// The maximum of ``nameBytes``: 1 MiB. Each `*` repeats names, so a short statement can have very long names.
+    /// The maximum of ``nameBytes``: 1 MiB. Even a short statement can reach this limit, because each `*` adds the
+    /// names of all columns to the result again.
     static let nameByteLimit = 1 << 20
 
     /// The size of all column names as JSON.

@@ -35,8 +35,8 @@ package final class QueryService: Sendable {
     /// The number of active queries.
     package var count: Int { state.withLock { $0.open.count } }
 
-    /// The number of active queries without those of schedules, for the public metrics. A schedule can outlive the
-    /// rights of its creator, who could then learn about the data from how long its query runs.
+    /// The number of active queries for the public metrics. Scheduled queries are left out, because a schedule can keep
+    /// running after its creator loses access to the data. The query's duration could then leak facts about that data.
     var countOfClients: Int { state.withLock { $0.open.values.count(where: { !$0.isOfSchedule }) } }
 
     func run(

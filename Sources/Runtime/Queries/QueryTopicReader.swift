@@ -33,8 +33,8 @@ final class QueryTopicReader {
         if let newest = task.query.newest { base = try start(ofLast: newest) }
     }
 
-    /// The topic's name and its number of messages, for SQLite's planner. If the number might include hidden rows, it
-    /// is rounded to a power of two.
+    /// The topic's name and its number of messages, for SQLite's planner. If the topic may have rows that the user must
+    /// not see, the number is rounded up to a power of two, so that it does not reveal their exact count.
     func summary() throws(QueryStop) -> (name: String, size: Int) {
         let page = try survey(Cursor(), through: through, limit: 0)
         let rounded = 1 << (Int.bitWidth - page.total.leadingZeroBitCount)
@@ -60,8 +60,8 @@ final class QueryTopicReader {
             for location in page.locations {
                 guard batch.size < MessageBatch.fullSize else { break }
                 try guardian.step(Int(location.size))
-                // If the message is gone, its segment was deleted or compacted after the survey. Ask the log once more
-                // for the message's location. If the message is still missing, skip it.
+                // If the message is not at this location, its log file was deleted or compacted after the lookup. Look
+                // up the location once more. If the message is still missing, skip it.
                 if !append(location, of: page, to: &batch, using: &reader), missed != location.sequence {
                     missed = location.sequence
                     break
@@ -130,8 +130,8 @@ final class QueryTopicReader {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // While the disk rejects writes, the log leaves out the records that it has not written. Keep that limit for
-        // this execution. Otherwise `finishPass` could skip messages that the query has not seen.
+        // While the disk rejects writes, the log omits unwritten records, so the page can end before `through`. End
+        // this execution at the same point. Otherwise `finishPass` could mark the omitted messages as read.
         if page.through < through { self.through = min(self.through, page.through) }
         // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
         // reveal their number, so report 0.

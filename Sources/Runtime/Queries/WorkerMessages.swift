@@ -22,7 +22,7 @@ struct WorkerAssignment {
     var query: Query
     /// The name of each topic, and about how many messages it has.
     var topics: [(name: String, size: Int)]
-    /// The worker receives only the limits on memory and bytes.
+    /// The node's query settings. Only the limits on memory and bytes are sent to the worker.
     var settings: QuerySettings
 }
 
@@ -70,10 +70,10 @@ package struct BatchRequest {
     static let largestCount = 8_192
 
     enum Start {
-        /// The first message that the current execution of the statement sees.
+        /// Start at the first message that is visible to the current execution of the statement.
         case pass
         case oldest
-        /// This many messages before the end of the topic.
+        /// Start this many messages before the end of the topic.
         case newest(Int)
         case after(Cursor)
     }
@@ -232,8 +232,8 @@ extension ResultShape {
     private static let takenLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // Except in key columns, `taken` only grows from one column to the next, at most once for each topic. So a column
-    // lists only the names that it adds.
+    // Encode only the names that each column adds to `taken`. This is enough because the set never shrinks from one
+    // column to the next, and it grows at most once per topic. Key columns do not use the set.
     fileprivate func encode(into writer: inout ByteWriter) {
         var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in
@@ -324,7 +324,8 @@ extension WorkerReport {
 // MARK: Fields
 
 extension QueryValue {
-    /// Whether bytes may become a `json` value. Such values are copied into responses and messages without escaping.
+    /// Whether the bytes are valid JSON. A `json` value must pass this check, because it is copied into responses and
+    /// messages without escaping.
     static func isValidJSON(_ bytes: [UInt8]) -> Bool { (try? JSONView(parsing: bytes, depthLimit: 512)) != nil }
 }
 

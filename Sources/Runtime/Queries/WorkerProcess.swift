@@ -12,7 +12,7 @@ final class WorkerProcess {
 
     /// How long one system call waits for the worker: 50 ms. The node then checks whether the query must stop.
     private static let timeout = timeval(tv_sec: 0, tv_usec: 50_000)
-    /// The only variables that a worker inherits. Others can contain secrets.
+    /// The only environment variables that a worker inherits. Other variables can contain secrets.
     private static let inheritedVariables = ["LD_LIBRARY_PATH", "TZ", "TZDIR"]
 
     /// Whether this system lets a worker restrict its system calls.
@@ -29,8 +29,8 @@ final class WorkerProcess {
         for option in [SO_RCVTIMEO, SO_SNDTIMEO] {
             setsockopt(ends[0], SOL_SOCKET, option, &timeout, socklen_t(MemoryLayout<timeval>.size))
         }
-        // The node's own parent may have left SIGCHLD ignored. The system would then reap workers by itself, and
-        // `stop` could kill an unrelated process with the same id.
+        // Restore the default handling of SIGCHLD, because the node may have inherited "ignore" from its parent. The
+        // system would then reap workers by itself, and `stop` could kill an unrelated process that reuses the id.
         signal(SIGCHLD, SIG_DFL)
         let variables = Self.inheritedVariables.compactMap { name in
             getenv(name).map { "\(name)=\(String(cString: $0))" }

@@ -63,7 +63,8 @@ final class ScheduleRunner: Sendable {
         }
     }
 
-    /// Removes the roles and groups that the schedule's creator has lost, as far as the users file shows this.
+    /// Returns a copy of `firing` in which the schedule's creator keeps only the roles and groups that the users file
+    /// still grants. Nothing is removed from an admin, or from a user who is not in the file.
     private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
         let stored = firing.schedule
         let schedule = Schedule(
@@ -93,7 +94,8 @@ final class ScheduleRunner: Sendable {
                     "schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(refusal.sentence)",
                 ])
         }
-        // If a topic was replaced during the run, it is unknown which of the two the run has used.
+        // If a topic was deleted and created again during the run, the run may have used either the old topic or the
+        // new one. Record the generation as 0, which means unknown.
         outcome.generations = zip(before, generations(of: firing.schedule)).map { $0 == $1 ? $0 : 0 }
         await publishResult(firing, outcome, on: port)
     }
@@ -118,7 +120,8 @@ final class ScheduleRunner: Sendable {
     private struct Outcome {
         var rows: UInt64 = 0
         var refusal: Refusal?
-        /// The generations of the topics that the run has used.
+        /// The generation of each topic that the run used. A generation increases when its topic is deleted and created
+        /// again.
         var generations: [UInt32] = []
     }
 
@@ -181,7 +184,7 @@ final class ScheduleRunner: Sendable {
         var publish = Command.Publish(
             topic: topic, payload: Self.text(firing, outcome, node: engine.identity.name), event: "schedule_executed",
             key: firing.schedule.id, messageID: firing.schedule.firingID(due: firing.due))
-        // While a node with an older version is alive, a message with headers would be refused.
+        // Add headers only if every live node supports them. Otherwise the message would be refused.
         if engine.ledger.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes {
             publish.headers = ScheduleReport.headers(for: firing.schedule.action, of: firing.schedule.creator)
             publish.headers.append(ScheduleReport.header(generations: outcome.generations))

@@ -57,9 +57,12 @@ package struct MessageAssembler: ~Copyable {
         _ = try receive(bytes, pausingAfter: .max, into: &events)
     }
 
-    /// The same as ``receive(_:into:)``, but stops when compressed messages have produced more than `inflatedLimit`
-    /// bytes. This bounds memory when one read contains many small frames that decompress to large messages.
-    /// It also stops when `events` has `eventLimit` elements, and starts no frame after `inputLimit` bytes.
+    /// Like ``receive(_:into:)``, but stops early when one of these limits is reached:
+    ///
+    /// - Decompression has produced more than `inflatedLimit` bytes. This bounds memory when one read contains many
+    ///   small frames that decompress to large messages.
+    /// - `events` has `eventLimit` elements.
+    /// - At least `inputLimit` bytes of input have been processed.
     ///
     /// - Returns: the number of processed bytes. Handle the events, and call again with the rest.
     package mutating func receive(

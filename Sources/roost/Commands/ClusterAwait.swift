@@ -42,9 +42,9 @@ private struct CatchingUp {
     /// The minimum number of members to wait for. A node that has just started lists only itself as a member, so
     /// without this minimum the check could succeed too early.
     let fewest: Int
-    /// The position that every member must reach in each journal (sequence of records). The first time that all members
-    /// answer, each journal's target is set to the highest synced position that any of them reports. It never changes
-    /// after that.
+    /// The position that every member must reach in each journal (sequence of records). The targets are set once, when
+    /// all members have answered for the first time. Each target is the highest synced position that any member
+    /// reported.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }

@@ -41,7 +41,7 @@ struct ClusterChecks: Sendable {
         let members = (status["members"]?.elements() ?? []).filter { $0["state"]?.string != "left" }
         let found = members.map { member in
             let id = member["id"]?.string ?? ""
-            // The node that returned the member list is contacted at the address that the user gave, because its
+            // For the node that returned the member list, keep using the address that the user gave. The node's
             // advertised address may be different.
             let isFirst = id == status["node"]?["id"]?.string
             return Node(

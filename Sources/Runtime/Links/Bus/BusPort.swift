@@ -168,8 +168,8 @@ final class BusPort {
         }
     }
 
-    /// The unauthenticated connection to close next. Takes the address that has the most unauthenticated connections,
-    /// and returns the oldest of them.
+    /// The next connection to close: the oldest unauthenticated connection from the address that has the most
+    /// unauthenticated connections.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

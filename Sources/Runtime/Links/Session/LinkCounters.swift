@@ -23,8 +23,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// Data from a peer process with which this node has no session. The peer or this node has restarted.
     case staleBoot
-    /// A late or replayed handshake message (hello). It answers a hello that this node sent before it restarted, or for
-    /// an earlier session.
+    /// A late or replayed handshake message (hello). It answers an outdated hello: one that this node sent before a
+    /// restart, or for an earlier session.
     case staleEcho
     /// A handshake message (hello) from a peer whose maximum message size is too large for this node to receive.
     case limitMismatch
@@ -83,7 +83,8 @@ package struct LinkCounters: Sendable, Equatable {
     package private(set) var lastReason: DropReason?
     private var drops = Self.noDrops
 
-    /// All new counters share this array, because the links create counters for each batch of frames.
+    /// The initial value of `drops`. The links create new counters for each batch of frames, and sharing this array
+    /// saves an allocation each time.
     private static let noDrops = [UInt64](repeating: 0, count: DropReason.allCases.count)
 
     package init() {}

@@ -33,8 +33,8 @@ package struct LinkHello: Equatable, Sendable {
     /// A challenge: the receiver must send this value back in its `echo`. The value changes when a session between the
     /// two nodes opens or ends, so a replayed hello never has the right value.
     package var ticket: UInt64
-    /// The process id and challenge value that the sender copied from its peer's last hello; nil if this hello is not
-    /// an answer and the sender has no session with the peer.
+    /// The process id and challenge value that the sender copied from its peer's last hello. Nil in the first hello of
+    /// a new handshake, when the sender has nothing to copy yet.
     package var echo: Echo?
     /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool

@@ -34,8 +34,8 @@ package struct LinkSessions: Sendable {
     package struct Outcome: Equatable, Sendable {
         /// Whether the hello opened a session. If the peer has restarted, the new session may replace the old one.
         package var opened = false
-        /// Whether the hello came from a process that already has a session here, and echoed this node's current
-        /// process id (`boot`).
+        /// Whether the hello confirms an existing session: this node already has a session with the sender, and the
+        /// hello echoes this node's current process id (`boot`).
         package var confirmed = false
         /// The session that was ended to make room for the new one, if any. It may be an older session with the same
         /// node, or a session with another node.
@@ -60,8 +60,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. If the value is 1, this node also
-    /// refuses handshakes from other processes that claim to be this node.
+    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. A value of 1 also makes this node
+    /// refuse a handshake from any other process that uses this node's id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -204,9 +204,8 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // The hello that opens the new session echoes the old session's challenge value (ticket), not
-            // `defaultTicket`. Removing the old session makes that ticket invalid, so nobody can replay the hello.
-            // Unlike `forget`, this path therefore leaves `defaultTicket` unchanged.
+            // Unlike `forget`, this path does not need to change `defaultTicket` to prevent a replay. The hello that
+            // opens the new session carries the old session's challenge value (ticket), which becomes invalid here.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -10,8 +10,8 @@ import Model
 /// 2. If SQLite reports a missing column, search all messages for that field.
 /// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
-    /// The error about an unknown field lists at most this many known fields. It suggests a correction only if the
-    /// unknown name has at most `longestName` bytes.
+    /// Limits for the "unknown field" error. `listed` is the maximum number of known fields that the error lists.
+    /// `longestName` is the longest unknown name, in bytes, for which the error suggests a correction.
     private static let listed = 12
     private static let longestName = 100
 

@@ -235,8 +235,8 @@ final class QueryCursor {
             // SQL functions can create texts that are not valid UTF-8, so repair them.
             let repaired = String(decoding: bytes, as: UTF8.self)
             guard isJSON else { return .text(repaired) }
-            // JSON values are copied into responses and messages without escaping. But some of SQLite's functions can
-            // mark invalid text as JSON.
+            // Validate the JSON, because it is later copied into responses and messages without escaping. Some SQLite
+            // functions can mark a text as JSON even though it is not valid JSON.
             let json = Array(repaired.utf8)
             return QueryValue.isValidJSON(json) ? .json(json) : .text(repaired)
         case SQLITE_BLOB:

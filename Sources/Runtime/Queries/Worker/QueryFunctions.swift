@@ -92,8 +92,8 @@ enum QueryFunctions {
     private static func characterIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int
     {
         guard let first = part.first else { return 1 }
-        // A match must begin at a character. A UTF-8 continuation byte begins a character only at the very start of
-        // `whole`, so a `part` that starts with one can match only there.
+        // A match must start at a character boundary. If `part` starts with a UTF-8 continuation byte, the only
+        // boundary at which it can match is the very start of `whole`.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
         let found = roost_find(whole.baseAddress, whole.count, part.baseAddress, part.count)
         guard found > 0 else { return found + 1 }

@@ -128,8 +128,8 @@ final class QueryPlan {
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
                     // Collect this message's field names, because later columns may use the same names, as in a join.
-                    // `*` yields two columns per table, the key and the message, so a row of two columns has no later
-                    // ones.
+                    // Skip this if the row has only two columns: they are the key and the message, so no column
+                    // follows.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -156,8 +156,8 @@ final class QueryPlan {
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, one result column can mix values from several topics, so their original
-        // types are unknown. Such a query restores types only in the key and message columns that `*` selects.
+        // In a compound query such as `UNION`, one result column can mix values from several topics, so the original
+        // types are unknown and cannot be restored. The key and message columns that `*` selects are the exception.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -12,7 +12,8 @@ final class QueryProgress {
     /// Why the query must stop. Set by callbacks from SQLite, which cannot throw.
     var stop: QueryStop?
     private let node: NodeConnection
-    /// The client's limit on the bytes that the whole query reads, and the node's limit for one pass.
+    /// Limits on the bytes that the query reads. `byteLimit` is the client's limit for the whole query. `passByteLimit`
+    /// is the node's limit for one execution of the statement.
     private let (byteLimit, passByteLimit): (Int?, Int)
     private var readings: [WorkerReport.Reading]
     private var (bytesRead, passBytes) = (0, 0)
@@ -74,7 +75,7 @@ final class QueryProgress {
         switch stop {
         case .limit(.bytes(let limit)): report(.readLimit(limit))
         case .refusal(let refusal): report(.failed(refusal.sentence))
-        // Only the node stops a query for these reasons.
+        // Nothing to report: only the node, never the worker, cancels a query or enforces the other limits.
         case .limit, .cancelled: break
         }
     }

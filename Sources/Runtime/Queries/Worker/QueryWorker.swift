@@ -18,8 +18,8 @@ package enum QueryWorker {
     /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
     /// system allocates only the pages that are used.
     private static let stackSize = SQLStatement.limit * 1_024
-    /// The system lets a worker use this many times the memory limit of a query. The margin is for memory that
-    /// ``WorkerMemory`` does not count, such as parsed messages and gaps in the heap.
+    /// The operating system limits a worker's memory to the query's memory limit times this factor. The margin is for
+    /// memory that ``WorkerMemory`` does not count, such as parsed messages and gaps in the heap.
     private static let memoryMargin = 4
 
     /// Runs the query that the node sends. Call it on the main thread, before any other thread starts.
@@ -48,7 +48,8 @@ package enum QueryWorker {
     }
 
     private static func confine(_ settings: QuerySettings) {
-        // SQLite needs two files, which cannot be opened later: the time zone and the source of random numbers.
+        // Load the time zone and seed SQLite's random generator now. Both read a file, and a confined worker cannot
+        // open files.
         tzset()
         var random: UInt8 = 0
         sqlite3_randomness(1, &random)

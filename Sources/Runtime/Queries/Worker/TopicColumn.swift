@@ -188,7 +188,8 @@ struct ColumnKinds: OptionSet {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
         case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
-            // SQLite can report a topic as the origin of a text from the statement, for example in `VALUES`.
+            // Validate the text, because it may not come from a message. SQLite can attribute a string literal to a
+            // topic's column, for example in `VALUES`.
             QueryValue.isValidJSON(Array(text.utf8)) ? .json(Array(text.utf8)) : value
         default: value
         }
