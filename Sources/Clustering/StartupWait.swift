@@ -1,34 +1,38 @@
 import Model
 
-/// What a starting node still needs in order to have the registry of its peers.
+/// Why a starting node does not have an up-to-date registry (the cluster metadata) yet.
 package enum RegistryLag: Hashable, Sendable {
     /// No peer is known to be alive.
     case noPeer
     /// A living peer has not yet reported which records it has.
     case connecting
-    /// A living peer has registry records that this node lacks. `progress` changes while they are on their way.
+    /// A living peer has registry records that this node lacks. `progress` changes whenever more records arrive.
     case fetching(progress: UInt64)
-    /// This node has the registry of every living peer. But there is no news of some member or address to join.
+    /// This node has the registry of every peer that it knows to be alive. But there may be more peers: it has not
+    /// heard of some member yet, or of the node at one of the addresses to join.
     case unknownPeers
     case caughtUp
 }
 
-/// Decides how long a starting node keeps its clients out.
+/// Decides how long a starting node waits before it serves clients.
 ///
-/// The registry of a new or restarted node is out of date. If the node served clients, they could use rights that they
-/// have lost, or create and change a topic that belongs to somebody else. So the node first gets the registry of its
-/// peers. It gives up on peers that do not respond, because both sides of a network partition must keep working.
+/// The registry (the cluster metadata) of a new or restarted node is out of date. If the node served clients at once,
+/// they could use rights that they have lost, or create and change a topic that belongs to somebody else. So the node
+/// first gets the registry from its peers. It gives up on peers that do not respond, because both sides of a network
+/// partition must keep working.
 package struct StartupWait {
     /// How long the node looks for its first peer.
     private static let firstPeerLimit = Duration.seconds(3)
-    /// How long the node looks for further peers, counted from the start. This matters if the peers that it has found
-    /// have just started too. A running peer needs up to 1 s to notice a restarted node.
+    /// How long after its start the node keeps looking for more peers. The peers that it has found may have just
+    /// started too, so their registries may be out of date. A running peer needs up to 1 s to notice a restarted node.
     private static let furtherPeersLimit = Duration.milliseconds(1_500)
-    /// How long the node waits for the lane to a living peer, counted from the start or the last progress.
+    /// How long the node waits for a living peer to report which records it has. The time is counted from the node's
+    /// start, and begins again whenever missing records arrive.
     private static let laneLimit = Duration.seconds(5)
-    /// How long the node waits for missing records while none arrive. It is long enough to repeat a pull that failed.
+    /// How long the node waits for the next missing record to arrive. This is long enough to repeat a failed request.
     private static let stallLimit = Duration.seconds(10)
-    /// The longest wait. Without it, a node that copies more slowly than its peers write would never start.
+    /// The limit on the total wait. Without it, a node would never start if its peers write records faster than it can
+    /// copy them.
     private static let totalLimit = Duration.seconds(300)
 
     private let began: MonotonicTime

@@ -52,8 +52,8 @@ package protocol Dialect: AnyObject {
     /// meantime, and the handler would wrongly apply the notice to the new subscription.
     var tracksSubscriptions: Bool { get }
 
-    /// The approximate bytes of requests and replies that this handler holds. A node that is short of memory uses the
-    /// number to choose which connections to close. Default 0, for handlers that hold little.
+    /// The approximate size in bytes of the requests and replies that this handler holds. A node that is short of
+    /// memory uses this size to choose which connections to close. Default: 0, for handlers that hold little.
     var heldBytes: Int { get }
 
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
@@ -78,9 +78,10 @@ package protocol Dialect: AnyObject {
     ///   session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
-    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``. The handler may
-    /// then count the message as delivered, so the caller must send the event, and must not also pass the notice to
-    /// ``steps(for:on:)``. A call that returns nil changes nothing.
+    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``.
+    ///
+    /// If the result is not nil, the handler may already have counted the message as delivered. The caller must then
+    /// send the event, and must not pass the notice to ``steps(for:on:)``. If the result is nil, nothing has changed.
     ///
     /// The default implementation handles only ``Notice/event(_:)``. It encodes the body with ``encoding``, so the
     /// client gets the same bytes as from the broker's fan-out.

@@ -6,7 +6,7 @@ import Model
 ///
 /// The client gets `head`, the encoded body and `tail` as one message.
 package struct EventParts: Sendable {
-    /// The size from which a message counts as large: 4 KiB. Smaller messages are cheaper to copy than to share.
+    /// Messages of at least this size count as large: 4 KiB. Smaller messages are cheaper to copy than to share.
     package static let threshold = 4_096
 
     package let item: Sequenced

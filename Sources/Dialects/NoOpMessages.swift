@@ -19,7 +19,7 @@ package struct NoOpMessages {
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
     /// Counts a client's message if it gave the broker no work. `requests` is what the message was translated to. Each
-    /// ping or refusal among them counts once, and so does an empty list.
+    /// ping or refusal in the list adds one to the count. An empty list also adds one.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
         for request in requests { note(request) }

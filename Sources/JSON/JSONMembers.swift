@@ -16,14 +16,16 @@ package struct ExpectedJSON: Hashable, Sendable {
 
 /// An index of an object's members, for comparing their values repeatedly.
 ///
-/// Normalizing a value is slow: about 0.1 s for a megabyte of small numbers. So a value is normalized at most once, and
-/// only if it has the same type and about as many parts as the value that it is compared with.
+/// Values are normalized for comparison, which is slow: about 0.1 s for a megabyte of small numbers. So each value is
+/// normalized at most once. Cheap checks come first: two values cannot be equal if they differ in type, or in their
+/// number of commas and brackets outside strings.
 package struct JSONMembers: Sendable {
     /// A member's value, and what has been computed from it so far.
     private struct Member {
         let value: JSONView
         var punctuationCount: Int?
-        /// Empty if the value is nested too deeply. No value has an empty normalized form.
+        /// The normalized value. It is empty if the value is nested too deeply. A real normalized value is never empty,
+        /// so such a member equals nothing.
         var canonicalForm: [UInt8]?
     }
 

@@ -156,8 +156,8 @@ extension Replication {
         case .lost(let memoryPartition, let offsets): gaps.lost(memoryPartition, offsets, of: peer, in: &turn)
         case .fetched(let memoryPartition):
             if gaps.fetched(memoryPartition, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
-        // Ignore presence from a peer that is not considered alive. No later event would report that peer as dead, so
-        // its clients would appear present forever.
+        // Ignore presence updates from a peer that is already considered dead. A peer's clients are removed when the
+        // peer is declared dead, so clients that were added afterwards would appear present forever.
         case .presence(let base, let changes):
             guard living.contains(peer) else { return }
             let shifts = presence.merge(changes, base: base, from: peer, topics: turn.ledger.topicEntry)

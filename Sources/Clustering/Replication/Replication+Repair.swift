@@ -2,17 +2,17 @@ import Model
 
 // Requests missing records from peers, in cases where the records would not arrive without a request.
 extension Replication {
-    /// A hash of how far this node has synced the records of each process that is not pushing to it, such as a process
-    /// that has ended. If two nodes have different hashes, they exchange their positions to find out which records to
-    /// request.
+    /// A hash of this node's synced positions. It covers only the processes that are not pushing their records to this
+    /// node, such as processes that have ended. If two nodes have different hashes, they exchange their positions to
+    /// find out which records to request.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether a process (an origin) sends its records to this node by itself, so that this node need not request them.
-    /// That is assumed for the current process of a reachable peer that has sent something recently. The result is also
-    /// true for this node's own process.
+    /// Whether the process `origin` pushes its records to this node, so that this node need not request them. True if
+    /// `origin` is the current process of a reachable peer that has sent something recently. Also true for this node's
+    /// own process.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }

@@ -44,9 +44,8 @@ extension Replication {
         }
     }
 
-    /// Replaces a connection that has been silent for too long. Waiting for it to recover would be slow because of
-    /// TCP's retransmission backoff: after a network partition of one minute, it could stay idle for about another
-    /// minute.
+    /// Replaces a connection that has been silent for too long. The old connection would recover slowly because of
+    /// TCP's retransmission backoff: after a network partition of one minute, it could stay idle for another minute.
     mutating func reconnect(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         lanes[index].reconnected(at: turn.now)
         turn.effects.append(.reconnect(lanes[index].peer))

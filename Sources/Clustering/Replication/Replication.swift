@@ -102,8 +102,8 @@ package struct Replication {
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // The order matters. An event loop must get its undeliverable messages back before a presence change tells
-            // the loop that their receivers are gone.
+            // The order matters. First return the undeliverable messages to the event loops that sent them. Only then
+            // report that the peer's clients are gone.
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
@@ -221,7 +221,8 @@ package struct Replication {
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
-        // Often only a delayed acknowledgement or a slice of a scan is due. In that case, skip the other tasks.
+        // Often only a short task is due: a delayed acknowledgement, or the next step of a scan for a peer's wildcards.
+        // In that case, skip the periodic tasks.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
@@ -321,14 +322,14 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When ``advance(in:)`` must be called next, even if other methods are called in the meantime.
+    /// The time at which ``advance(in:)`` must be called next. Calling other methods does not replace that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
 
-    /// When the next delayed acknowledgement, or the next slice of a scan for a peer's wildcards, is due.
+    /// When the next short task is due: a delayed acknowledgement, or the next step of a scan for a peer's wildcards.
     private var nextShortTask: MonotonicTime {
         lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
     }

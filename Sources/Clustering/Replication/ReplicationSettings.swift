@@ -80,9 +80,10 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of partitions per peer for which this node tracks missing messages. If further partitions
     /// have gaps, their missing messages are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// How many memory topics this node checks against the new wildcards of one peer per ``interestScanInterval``.
+    /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
+    /// topics that one step of the scan checks. One step runs per ``interestScanInterval``.
     package var interestScanTopics = 512
-    /// The time between two slices of a scan for the memory topics that match a peer's new wildcards.
+    /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)
     /// The size limit, in bytes, of the queue in which messages for one peer's event loops wait to be sent. If the
     /// queue is full, further messages go back to the event loops that sent them.

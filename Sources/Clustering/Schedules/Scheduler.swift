@@ -13,9 +13,9 @@ import Model
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
-    /// How late a firing may run: 30 s. This is much longer than the time to detect a crash, so the node that takes
-    /// over can still run the missed firings. It is much shorter than the deduplication window, so a repeated firing is
-    /// recognized as a duplicate.
+    /// How late a firing may run: 30 s. Detecting a crash takes much less time, so the node that takes over can still
+    /// run the missed firings. The deduplication window is much longer, so a repeated firing is recognized as a
+    /// duplicate.
     package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID

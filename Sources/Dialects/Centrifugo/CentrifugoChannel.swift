@@ -6,13 +6,16 @@ struct CentrifugoChannel {
     let name: String
     let topic: TopicName
     let namespace: CentrifugoNamespace
-    /// The only users who may read the channel without a subscription token; nil if there is no such restriction. A
-    /// user-limited channel lists them in its name, as in `chat#ann,bob`. For a private channel, the list is empty,
-    /// because every user needs a token.
+    /// The users who may read the channel without a subscription token:
+    ///
+    /// - For a user-limited channel such as `chat#ann,bob`, the users in its name.
+    /// - For a private channel, an empty list, because every user needs a token.
+    /// - For other channels, nil, because the name does not restrict the users.
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
-    /// Whether the name has neither a namespace nor a restriction to users, so that it looks like any other topic's.
+    /// Whether the name has no namespace and does not restrict the users. Such a name looks like an ordinary topic
+    /// name.
     private let isPlain: Bool
 
     /// The maximum length of a name in bytes.
@@ -104,8 +107,8 @@ struct CentrifugoChannel {
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // A client can choose a plain name that another application is about to use for a private topic. So such a
-        // topic gets the node's default permissions.
+        // If a client chose a plain name, leave the permissions at the node's default. Another application may be about
+        // to use the same name for a private topic, and the standard permissions would let the client read that topic.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

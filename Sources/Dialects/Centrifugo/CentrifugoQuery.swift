@@ -81,8 +81,8 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// This position as the start of a history read. An empty epoch stands for this node's epoch. The value is nil if
-    /// the epoch does not come from a Roost node.
+    /// This position as the start of a history read. If `epoch` is empty, this node's epoch is assumed. Returns nil if
+    /// `epoch` was not issued by a Roost node.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

@@ -44,9 +44,9 @@ package struct CentrifugoSettings: Sendable {
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The prefixes of the topics that ``serverUser`` owns no matter who creates them, such as `chat:` for the
-    /// namespace `chat`. Channels without a namespace are not covered, because their names look like those of any other
-    /// topic.
+    /// The topic name prefixes that are reserved for ``serverUser``, such as `chat:` for the namespace `chat`. That
+    /// user owns every topic with such a prefix, no matter who creates the topic. Channels without a namespace have no
+    /// prefix, so their names cannot be reserved.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {

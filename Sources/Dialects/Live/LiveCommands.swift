@@ -66,7 +66,7 @@ package enum LiveCommands {
             return [.consumer(.acknowledge(try LiveConsumers.number(attributes)))]
         case "ack": return [try LiveGroups.acknowledgement(attributes)]
         default:
-            // Quotes only the start of a long name.
+            // The method name can be very long, so quote only its start in the error.
             throw .invalidMessage("unknown method \"\(message.method.prefix(64))\"; \(LiveMessage.methodsKnown)")
         }
     }

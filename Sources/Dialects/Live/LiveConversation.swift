@@ -39,8 +39,8 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // `node` is the only part of the `ConversationContext` that this object keeps. Not keeping the whole context saves
-    // memory for every connection, even an idle one.
+    // Only this part of the `ConversationContext` is stored. Storing the whole context would cost memory for every
+    // connection, even an idle one.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -117,7 +117,8 @@ package final class LiveConversation: TranslatingDialect {
             } catch {
                 commands = [.refuse(error)]
             }
-            // Check after each request, because the rest of the batch could take ten times as long to parse.
+            // Check the limit after each request, so that parsing stops early. A full batch could ask for ten times as
+            // many responses as the limit allows.
             responses += commands.reduce(0) { $0 + $1.replyCount }
             guard responses <= LiveBatches.responseLimit else {
                 throw .invalidMessage("the batch asks for more than \(LiveBatches.responseLimit) responses")

@@ -29,8 +29,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The connection has
-    /// one timer: it ends the pause if this is true, and checks the keep-alive otherwise.
+    /// Whether the connection is pausing briefly so that the event loop can serve other connections. This flag decides
+    /// what the connection's only timer does: it ends the pause if the flag is true, and checks the keep-alive if not.
     private var isYielding = false
 
     private enum Stage {
@@ -52,9 +52,9 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
-    /// The gate, which normally filters messages until the client has authenticated, lets everything pass. MQTT needs
-    /// no such filter: this type refuses all text messages, and the decoder makes sure that CONNECT is the first
-    /// packet.
+    /// Lets every message pass. Other protocols use the gate to filter messages until the client has authenticated.
+    /// MQTT needs no such filter: this type refuses all text messages, and the decoder makes sure that CONNECT is the
+    /// first packet.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {

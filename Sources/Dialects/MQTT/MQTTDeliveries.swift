@@ -26,8 +26,12 @@ struct MQTTDeliveries {
     }
 
     /// Like ``deliver(_:at:_:)``, but returns the packet instead of sending it. The header and the payload are
-    /// separate, so that receivers can share the payload. Returns nil and changes nothing if the delivery is a stored
-    /// retained message (only those have a `tag`), or if it cannot be sent to this client.
+    /// separate, so that receivers can share the payload.
+    ///
+    /// Returns nil and changes nothing in two cases:
+    ///
+    /// - The delivery is a stored retained message. Only such deliveries have a `tag`.
+    /// - The message cannot be sent to this client.
     mutating func parts(of delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
         guard delivery.tag.isEmpty, let head = encode(delivery, encoder.version, at: now, with: encoder.head) else {
             return nil

@@ -115,8 +115,8 @@ extension MQTTReason {
     init(_ refusal: Refusal) {
         switch refusal {
         case .authenticationFailed, .authenticationExpired: self = .badCredentials
-        // Treat `topicUnknown` as a permission error too. A missing topic is normally created, so a client gets this
-        // refusal only if it is not allowed to create the topic.
+        // Treat `topicUnknown` as a permission error too. The broker normally creates a missing topic, so this refusal
+        // means that the client is not allowed to create it.
         case .authenticationRequired, .permissionDenied, .originForbidden, .topicUnknown: self = .notAuthorized
         case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable

@@ -7,8 +7,8 @@ struct MQTTPublisher {
     /// The Receive Maximum that the node announces.
     ///
     /// Many clients ignore this value, so the node is lenient: when this many of a client's packets are unanswered, the
-    /// node pauses reading instead of disconnecting. QoS 2 messages that await PUBREL are the exception: a client that
-    /// has too many of them is disconnected.
+    /// node pauses reading instead of disconnecting. But the node does disconnect a client that has too many QoS 2
+    /// messages waiting for PUBREL.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10

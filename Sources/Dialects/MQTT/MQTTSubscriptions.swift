@@ -144,9 +144,9 @@ struct MQTTSubscriptions {
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }
-        // Report failures as `unspecified` (0x80), the only failure code that clients of all versions recognize. The
-        // Reason String has the details. The exception is `quotaExceeded`: MQTT 5 clients get that code, and the
-        // encoder changes it to 0x80 for older clients.
+        // Report every failure except `quotaExceeded` as `unspecified` (0x80), because that is the only failure code
+        // that clients of all versions recognize. The Reason String has the details. For clients older than MQTT 5, the
+        // encoder also changes `quotaExceeded` to 0x80.
         change?.codes[position] = (reason == .quotaExceeded ? reason : .unspecified).rawValue
         change?.granted[position] = nil
         change?.sentence = refusal.sentence

@@ -49,8 +49,8 @@ enum NewLoomEvents {
         let payload = content(of: message)
         let id = self.id(of: message.topic, .streams, in: payload)
         let time = Timestamp.text(item.record.time.wall)
-        // The type is normally the event's name. The exception is the default name, "new-message": such a message may
-        // have a payload in NewLoom's own format, so use the payload's `type` field instead.
+        // The type is normally the event's name. But a message with the default name, "new-message", may have a payload
+        // in NewLoom's own format. For such a message, use the payload's `type` field.
         let type = message.event == "new-message" ? payload?["type"]?.string ?? "" : message.event
         guard let payload, payload.kind == .object else { return other(message, .streams, id) }
         switch type {

@@ -51,9 +51,9 @@ package final class PusherApp: Sendable {
 
         /// The permission mask of the topics that the app creates.
         fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // On a system topic (its name starts with `$`), ordinary Roost users, called guests, get at most Peek and
-            // Read. They must not get Execute, the right to write: with it, even users without a role could send
-            // requests to the topic.
+            // `guest` holds the rights of ordinary Roost users. On a system topic (its name starts with `$`), they get
+            // at most Peek and Read. They must not get Execute, the right to write, because even users without a role
+            // could then send requests to the topic.
             let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }

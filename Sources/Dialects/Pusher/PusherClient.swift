@@ -14,9 +14,8 @@ struct PusherClient {
     /// The users on the client's watchlist who are online. The list is filled during a sign-in, and is nil at all other
     /// times.
     private var onlineAtSignIn: [String]?
-    /// The webhooks for the client events that are still being published, in order. The webhook event is reported once
-    /// the broker confirms the publish. The list stays short, because the broker answers in the same iteration of the
-    /// event loop.
+    /// The webhook events for client events that are still being published, in order. Each is reported once the broker
+    /// confirms its publish. The list stays short, because the broker answers in the same iteration of the event loop.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)

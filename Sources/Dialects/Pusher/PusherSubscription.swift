@@ -51,7 +51,8 @@ struct PusherSubscription {
         (self.app, self.isRepeated) = (app, isRepeated)
     }
 
-    /// The size of the member states and the cached event that wait for the confirmation, in bytes.
+    /// The size in bytes of the data that is held until the subscription is confirmed: the members' states and the
+    /// cached event.
     var heldBytes: Int {
         guard let setup else { return 0 }
         let memberBytes: Int = setup.members?.reduce(0) { $0 + $1.state.count } ?? 0
@@ -138,8 +139,8 @@ struct PusherSubscription {
         return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
     }
 
-    /// Returns the frames that tell the client that a user has joined or left. While the subscription is unconfirmed,
-    /// updates the member list instead, which the confirmation will contain.
+    /// Returns the frames that tell the client that a user has joined or left. If the subscription is not confirmed
+    /// yet, updates the member list instead. The client later receives that list with the confirmation.
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {

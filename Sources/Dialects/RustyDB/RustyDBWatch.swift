@@ -60,9 +60,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Each event needs this connection's own resume token, so the broker must not send the frame that it shares
-            // among all subscribers. A condition on the subscription prevents that: the broker then passes each message
-            // to this object for encoding. That is why the subscription filters by event name.
+            // The subscription filters by event name only to bypass the broker's shared encoding. Each event needs this
+            // connection's own resume token. If a subscription has a condition, the broker passes each message to this
+            // object for encoding, instead of sending a frame that all subscribers share.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

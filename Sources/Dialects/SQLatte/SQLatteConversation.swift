@@ -38,7 +38,8 @@ package final class SQLatteConversation: Dialect {
     }
 
     package var heldBytes: Int {
-        // A waiting query keeps its whole frame in memory. The queries of a batch share one frame, so this can be high.
+        // A waiting query keeps its whole frame in memory. The sum can be an overestimate, because the queries of a
+        // batch share one frame.
         let waitingBytes: Int = waitingQueries.reduce(0) { $0 + $1.data.text.count }
         return waitingBytes + queries.heldBytes + subscriptions.heldBytes
     }

@@ -133,8 +133,8 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// Progress is normally the share of messages read. For a query that has no messages to read, it is estimated from
-    /// the elapsed time instead. The estimate reaches about 50 % after `halfTime` milliseconds.
+    /// If a query has no messages to read, its progress is estimated from the elapsed time. The estimate reaches about
+    /// 50 % after this many milliseconds.
     private static let halfTime: Int64 = 10_000
 
     /// Returns the progress as the percentage of messages read. The value is capped at 99, because a join may read

@@ -34,8 +34,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     private let isForEverything: Bool
     private let since: Command.Since?
     private var positions: EventStreamPositions
-    /// The positions for the ids that are sent while subscriptions are pending; nil afterwards. They begin at `since`,
-    /// and their time does not advance. So a client that disconnects early keeps its place in the pending topics.
+    /// The positions from which event ids are built while some subscriptions are still pending; nil afterwards.
+    ///
+    /// These positions begin at `since`, and their time does not advance. So if the client disconnects early, it
+    /// resumes the pending topics from `since` and misses no messages.
     private var earlyPositions: EventStreamPositions?
     /// The number of pending subscriptions.
     private var waiting: Int
@@ -89,7 +91,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             countAnsweredSubscription()
             for (topic, cursor) in cursors {
                 positions.add(topic, at: cursor)
-                // Replace the client's cursor, because a table may start before it.
+                // Replace the client's cursor instead of advancing it. For a table, the subscription may start at an
+                // earlier position than the client asked for.
                 earlyPositions?.remove(topic)
                 earlyPositions?.add(topic, at: cursor)
             }

@@ -52,7 +52,8 @@ struct EventStreamPositions {
         self.time = time
     }
 
-    /// Returns the positions for an id that resumes at `since`. Returns nil if an id cannot express this start.
+    /// Returns positions whose event id makes a client resume at `since`. Returns nil if no event id can express
+    /// `since`.
     static func resuming(at since: Command.Since) -> EventStreamPositions? {
         var cursors: [TopicName: Cursor] = [:]
         var othersAfter = WallTime(milliseconds: 0)

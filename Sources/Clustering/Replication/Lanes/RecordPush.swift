@@ -49,9 +49,8 @@ package struct RecordPush {
     /// Whether any items from the log or a ring buffer are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
-    /// Starts or restarts sending this node's records, skipping those that the peer has according to `vector`. If all
-    /// the records that the peer lacks are still in memory, they are sent from there. Otherwise they are read from the
-    /// log.
+    /// Starts or restarts sending this node's records. `vector` says which records the peer already has; these are
+    /// skipped. The other records are sent from memory if all of them are still there, and from the log otherwise.
     ///
     /// - Returns: the local sequence number up to which the peer has this node's records.
     package mutating func start(from vector: VersionVector, of own: Origin, tail: RecordTail) -> UInt64 {
@@ -119,8 +118,8 @@ package struct RecordPush {
             hasSkippedRecords = true
             return false
         }
-        // Let the peer delay its sync only if the frame is still empty. If the frame already has items, they may be
-        // records from the log, and a publisher may be waiting for their sync.
+        // A publisher may be waiting for the peer to sync records that came from the log. If the frame already has
+        // items, they may be such records. So let the peer delay its sync only if the frame is still empty.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -167,9 +166,9 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Start no new read while reads from before a restart of the push are still running. Their results are
-        // recognized only by counting: the next `staleReads` results are ignored. A new read that finished first would
-        // be ignored in place of an old one.
+        // Wait until all reads from before the last restart have finished. Results carry no id, so the next
+        // `staleReads` results are assumed to be outdated and are ignored. If a new read finished first, its result
+        // would be ignored by mistake.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
@@ -194,8 +193,8 @@ package struct RecordPush {
         // `preparedThrough` until the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // Switch to the records in memory only after reading to the end of the log. The peer must be told which records
-        // the log no longer retains, and the records in memory do not show that.
+        // Keep reading the log to its end, even if the next records are also in memory. Only a log read reveals which
+        // records are no longer retained, and the peer must be told about those.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {

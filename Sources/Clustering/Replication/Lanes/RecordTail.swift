@@ -31,7 +31,8 @@ package struct RecordTail {
     package subscript(index: Int) -> Sequenced { records[index - base] }
 
     package mutating func append(_ record: Sequenced) {
-        // Keep only what peers need. The record's effect on this node, such as a topic's transition, takes much memory.
+        // Keep only what peers need. A `Sequenced` also describes how the record changed this node, and that
+        // description takes a lot of memory.
         records.append(
             Sequenced(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
         lastSequence = record.sequence

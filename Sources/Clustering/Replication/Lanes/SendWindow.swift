@@ -101,8 +101,8 @@ package struct SendWindow {
         unreceived.isEmpty && now - lastReceipt >= time
     }
 
-    /// Returns the unacknowledged frames to resend, if `interval` has passed without a new acknowledgement or a resend.
-    /// If `isProbe` is true, returns only the oldest frame.
+    /// Returns the unacknowledged frames if it is time to resend them. That is the case when `interval` has passed
+    /// since the last acknowledgement or resend. If `isProbe` is true, returns only the oldest frame.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
@@ -131,9 +131,9 @@ package struct SendWindow {
         self.ownDurable = ownDurable
     }
 
-    /// Notes that each record up to the local sequence number `sequence` was either sent or skipped. A record is
-    /// skipped if the peer does not need it. If the peer has synced all frames, the skipped records count as synced
-    /// too.
+    /// Called when every record up to the local sequence number `sequence` has been either sent or skipped. Records are
+    /// skipped if the peer does not need them, so the peer never acknowledges them. They count as synced if the peer
+    /// has synced every frame that was sent.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }

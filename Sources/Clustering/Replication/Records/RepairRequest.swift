@@ -52,7 +52,7 @@ struct RepairRequest {
         pieces.contains { piece in nodes.contains { !piece.refused.contains($0) } }
     }
 
-    /// The first missing range for which the node has not yet sent an answer.
+    /// The next range to request from `node`: the first missing range for which `node` has sent no answer yet.
     func next(for node: NodeID) -> AbsentRange? {
         guard let piece = pieces.first(where: { !$0.refused.contains(node) }) else { return nil }
         return AbsentRange(

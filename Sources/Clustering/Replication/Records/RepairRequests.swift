@@ -102,10 +102,10 @@ package struct RepairRequests {
         if let last = asked[peer], now - last.at >= timeout || !isReachable { asked[peer] = nil }
     }
 
-    /// Returns the next range to request from a peer, and marks the range as requested.
+    /// Returns the next range to request from a peer, and marks the range as requested. Skips ranges that are currently
+    /// requested from another peer.
     ///
-    /// Returns nil if the peer has not answered the last request. Also returns nil if no range is left for this peer. A
-    /// range is skipped while another peer is being asked for it.
+    /// Returns nil if no range is left, or if the peer has not answered the previous request yet.
     package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRange? {
         guard asked[peer] == nil else { return nil }
         for request in requests {

@@ -43,7 +43,7 @@ extension LaneItem {
     /// The items that start a session. They contain the last positions that this node has synced, split into parts.
     ///
     /// The first part says which of the peer's own records this node has, so that the peer knows where to resume
-    /// pushing. The peer uses all parts to decide what to pull.
+    /// pushing. As each part arrives, the peer also uses it to decide what to pull.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }

@@ -102,8 +102,10 @@ extension Record {
         }
     }
 
-    /// The record as it is sent to a peer with this version. An older peer gets a change to a topic without its owner,
-    /// because a lane that paused at the change would keep new permissions from the peer.
+    /// Returns the record in the form for a peer that uses this version of the wire format.
+    ///
+    /// Older versions cannot encode the owner in a change to a topic, so the owner is left out. The alternative is to
+    /// pause replication until the peer is upgraded, but then the peer would not learn of new permissions.
     func readable(in version: UInt8) -> Record {
         guard version < WireVersions.ownersInChanges,
             case .topic(.changed(let name, let generation, let revision, let settings, _?)) = body

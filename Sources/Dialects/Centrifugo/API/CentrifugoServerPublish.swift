@@ -49,7 +49,8 @@ struct CentrifugoServerPublish {
         guard version > 0, channel.namespace.history != nil else { return try send(to: channel) }
         let newest = NumberedHistory(channel.topic, from: .local(.newest), limit: 1, isBackward: true)
         return CentrifugoCall.ask(.numberedHistory(newest)) { reply in
-            // Without the newest message, nobody knows whether this version is out of date.
+            // Fail if the newest message cannot be read. Its version is needed to tell whether this publication is out
+            // of date.
             if case .refused(.internal) = reply { throw CentrifugoError(reply: reply) }
             guard case .numbered(let numbered) = reply, let last = numbered.page.messages.last?.record.message,
                 isSuperseded(by: last)

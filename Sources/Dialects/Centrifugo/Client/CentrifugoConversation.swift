@@ -19,7 +19,7 @@ package final class CentrifugoConversation: Dialect {
 
     private enum Stage {
         case new
-        /// The client of an event stream has sent `connect` in its URL.
+        /// An event stream's client has passed its `connect` command in the URL. The command has not run yet.
         case requested(CentrifugoCommand.Connect)
         case connecting(id: UInt64)
         case connected
@@ -284,8 +284,8 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // Each RPC method maps to a topic, and this method's topic does not exist. If the node has a Centrifugo
-            // configuration, answer with error 108 (`notAvailable`), as Centrifugo does when no RPC is set up.
+            // Each RPC method maps to a topic, and this method's topic does not exist. A node with a Centrifugo
+            // configuration answers with `notAvailable` (108), as Centrifugo does when no RPC is set up.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)

@@ -160,9 +160,10 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Give the last recovered message this node's newest offset, because nodes may order messages differently. For
-        // example, a client comes from another node, where it received the messages that are 9 and 10 here, but not 8.
-        // If the recovery ended with offset 8, the next recovery would deliver 9 and 10 again. So send 8 as 10.
+        // Nodes may order messages differently. Suppose that a client comes from another node. There it received the
+        // messages that this node numbers 9 and 10, but not number 8. The recovery delivers only 8. If the client kept
+        // 8 as its offset, the next recovery would deliver 9 and 10 again. So label the last recovered message with
+        // this node's newest offset, here 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages

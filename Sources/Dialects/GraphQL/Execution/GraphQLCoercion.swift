@@ -15,7 +15,7 @@ struct GraphQLCoercion {
     ) throws(GraphQLError) -> Values {
         var values: Values = [:]
         var itemCount = 0
-        // A dictionary, so that the JSON is not searched again for each of thousands of variables.
+        // Build a dictionary once. There can be thousands of variables, and searching the JSON for each would be slow.
         let views = Dictionary(given?.members() ?? []) { first, _ in first }
         for definition in definitions {
             if let view = views[definition.name] {

@@ -129,7 +129,7 @@ struct GraphQLExecution: Sendable {
         for group in groups where excess == nil {
             addBytes(group.key.utf8.count + 4)
             guard let field = RoostSchema.field(group.first.name, of: type) else { continue }
-            // Continues after an error, so that all fields of a mutation are executed.
+            // Do not stop at an error, because all fields of a mutation must be executed.
             do throws(NullPropagation) {
                 members.append((group.key, try value(of: group, field, from: object, typeName, at: path)))
             } catch {
@@ -214,7 +214,7 @@ struct GraphQLExecution: Sendable {
         case (.list(let item), .list(let values)):
             var items: [Node] = []
             var propagatesNull = false
-            // Continues after an error, so that one round collects all commands.
+            // Do not stop at an error, so that one round collects the commands for all elements.
             for (index, each) in values.enumerated() {
                 do {
                     items.append(try complete(each, item, group, at: path + [.index(index)]))

@@ -50,8 +50,8 @@ struct GraphQLPlan: Sendable {
     let key: [UInt8]
     /// The plan's estimated memory use in bytes. It counts towards the connection's limits.
     ///
-    /// It is the size of the syntax tree plus the larger of two sizes: the request text, or the arguments with their
-    /// variables expanded.
+    /// The estimate is the size of the syntax tree plus the size of the request text. If the arguments are larger than
+    /// the text once their variables are expanded, their size is used instead of the text's.
     let size: Int
 
     /// The approximate size of one token in the syntax tree.

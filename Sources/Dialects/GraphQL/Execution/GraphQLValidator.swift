@@ -275,7 +275,7 @@ struct GraphQLValidator {
     }
 
     private func isSame(_ left: [GraphQLDocument.Argument], _ right: [GraphQLDocument.Argument]) -> Bool {
-        // Compares bytes, because comparing strings normalizes them, which can take quadratic time.
+        // Compare bytes instead of strings. Swift normalizes strings to compare them, which can take quadratic time.
         func texts(_ arguments: [GraphQLDocument.Argument]) -> Set<[UInt8]> {
             Set(arguments.map { Array("\($0.name):\($0.value.literal)".utf8) })
         }

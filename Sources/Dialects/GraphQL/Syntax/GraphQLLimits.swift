@@ -11,8 +11,9 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
-    /// The maximum number of fields and fragments that one pass over a request may visit. ``complexity`` alone does not
-    /// bound this work, because it ignores repeated fields, skipped fields and the length of introspection lists.
+    /// The maximum number of fields and fragments that one pass over a request may visit. The limit on ``complexity``
+    /// is not enough, because the complexity does not count repeated fields, skipped fields or the length of
+    /// introspection lists.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
     /// The maximum length of a name or an alias.

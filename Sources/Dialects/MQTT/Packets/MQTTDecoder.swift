@@ -51,7 +51,7 @@ package struct MQTTDecoder {
         }
         guard size <= backlog else { return nil }
         start += size
-        // Release the room of the decoded packets. An idle connection keeps no buffer.
+        // Free the memory of the decoded packets, so that an idle connection keeps no buffer.
         if backlog <= buffer.capacity / 4 { (buffer, start) = (backlog == 0 ? [] : Array(buffer[start...]), 0) }
         return MQTTFieldReader(reader.rest.prefix(length))
     }

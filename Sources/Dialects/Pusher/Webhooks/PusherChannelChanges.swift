@@ -18,8 +18,8 @@ struct PusherChannelChanges {
     /// The webhook events for clients that have left, each with the time at which it is due. They are delayed in case
     /// the client returns.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The delayed webhook events for clients that have left, oldest first. An entry is stale, and is skipped, unless
-    /// `held` has the same event with the same deadline.
+    /// The delayed webhook events for clients that have left, oldest first. An entry is valid only if `held` has the
+    /// same event with the same deadline. Other entries are skipped.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
     /// The latest subscription count of each channel that has many subscriptions. These counts are collected here, and
     /// are reported together at the time `countsDue`.

@@ -19,8 +19,7 @@ package struct PusherWebhooks {
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// The departures that this node reported only because it lost contact with the node that the clients were
-    /// connected to.
+    /// The clients' departures that this node reported only because it lost contact with the clients' node.
     ///
     /// If the cause was a network partition, the clients reappear when it heals, and this node must report their
     /// return. The nodes on the other side of the partition will not report it, because they never saw the clients
@@ -131,8 +130,8 @@ private struct RecentValues<Value> {
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The keys in the order of their insertion. An entry is stale, and is skipped, unless `values` has the same key
-    /// with the same expiry.
+    /// The keys in the order of their insertion. An entry is valid only if `values` has the same key with the same
+    /// expiry. Other entries are skipped.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
