@@ -104,8 +104,8 @@ extension Log {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
         // `record.seen` is the number of system records (changes to topics and members) that the writer had written
-        // before this record. This node accepts a record only after it has received them all. So count them as
-        // received, even if some are damaged now.
+        // before this record. This node accepted the record, so it must have received all of those system records.
+        // Count them as received, even if some are damaged now.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {

@@ -142,9 +142,9 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the duplicate window back from the newest message, not from `now`, because the clock may have
-            // jumped ahead. Measured from `now`, messages published just before the restart would then seem too old,
-            // and their ids would be discarded.
+            // Measure the duplicate window back from the newest message, not from `now`. If the clock has jumped ahead,
+            // messages published just before the restart would otherwise seem too old, and their ids would be
+            // discarded.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

@@ -143,9 +143,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // The chunk is sent to another node. That node accepts a record only if it has the system records (changes
-            // to topics and members) that came before it, or knows that they no longer exist. So first report any
-            // missing ones as absent.
+            // The chunk goes to a peer. Before the peer accepts a record, it needs the earlier system records (changes
+            // to topics and members) of the same writer. If this log no longer has some of them, report them as absent
+            // first, so that the peer does not wait for them.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }

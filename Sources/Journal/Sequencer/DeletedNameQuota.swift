@@ -1,25 +1,28 @@
 import Model
 
-/// Limits how fast each topic owner adds to the names of deleted topics, which the registry must keep for ever.
+/// Limits how fast each owner can use up topic names. The registry must remember every deleted name forever, so a user
+/// who keeps creating and deleting topics could otherwise fill the memory.
 ///
-/// There is no limit while the names fit into their memory. After that, each owner has a daily allowance of deletions.
-/// A deletion is never refused, but an owner who is over the allowance cannot create topics with new names.
+/// The quota applies only after the deleted names have exceeded their memory limit. Each deletion then adds to the
+/// owner's debt, which is paid off as time passes. An owner with a day or more of debt cannot create topics with new
+/// names. Deletions themselves are never refused.
 struct DeletedNameQuota: Sendable {
-    /// The memory of a deleted name in bytes, before and after a purge.
+    /// The memory that one deleted name uses, in bytes. A purge replaces the name with a short hash.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// The number of days after which one owner can have filled the memory for names once more.
+    /// Sets the allowed rate of deletions. At that rate, one owner needs this many days to add another `limit` bytes of
+    /// purged names.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// How long it takes to pay off one deletion.
+    /// The debt that one deletion adds, expressed as the time until it is paid off.
     private let cost: Duration
-    /// For each owner, when all deletions are paid off. A restart forgets these times.
+    /// For each owner, the time at which the owner's debt is paid off. A restart clears all debts.
     private var debtEnds: [String: WallTime] = [:]
-    /// The size of `debtEnds` at which the debts that have ended are removed.
+    /// When `debtEnds` grows to this size, its paid-off debts are removed.
     private var pruningCount = 0
 
-    /// - Parameter limit: the memory for the names, in bytes.
+    /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.
     init(limit: Int) {
         self.limit = limit
         cost = Self.day / max(1, limit / Self.nameBytes.purged / Self.daysToRefill)

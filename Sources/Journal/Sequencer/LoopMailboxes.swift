@@ -11,10 +11,12 @@ package struct LoopMailboxes: Sendable {
     /// most 256 records, so the loop can deliver them in one step.
     static let suspendedLimit = 128 << 10
 
-    /// A loop may always have fewer changes to topics queued than this, however many wildcards it has.
+    /// A mailbox with fewer topic changes than this never counts as a backlog, even if its loop has many wildcard
+    /// subscriptions.
     private static let topicChangeAllowance = 4
-    /// How many subscriptions the changes in a loop's mailbox may have to update. That takes about 20 ms, and a
-    /// loop may empty its mailbox several times before it answers a request.
+    /// A mailbox has a backlog if its topic changes could cause more subscription updates than this. This many updates
+    /// take about 20 ms. The limit is low because a loop may empty its mailbox several times before it answers a
+    /// request.
     private static let subscriptionUpdateLimit = 8_192
 
     private var boxes: [Box]
@@ -35,7 +37,8 @@ package struct LoopMailboxes: Sendable {
         wildcardCounts = Array(repeating: 0, count: loops)
     }
 
-    /// Whether a loop may need a long time for the changes to topics in its mailbox. Any wildcard may match any change.
+    /// Whether some loop may need a long time to apply the topic changes in its mailbox. The estimate assumes the worst
+    /// case: every change updates every wildcard subscription of the loop.
     package var hasTopicChangeBacklog: Bool {
         zip(boxes, wildcardCounts).contains { box, wildcards in
             box.topicChanges >= Self.topicChangeAllowance && wildcards > Self.subscriptionUpdateLimit / box.topicChanges

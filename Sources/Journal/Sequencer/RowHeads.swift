@@ -42,8 +42,9 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // The row may have gained readers since the original. They must not see the old value on a node that
-            // receives the copy first. Once the original is replaced, its readers are unknown, so the copy gets none.
+            // This write is a duplicate, so it must not have more readers than the original. Users who became readers
+            // later could otherwise see the old value on a node that receives the duplicate first. If a newer version
+            // has replaced the original, the original's readers are unknown, so use an empty list.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }

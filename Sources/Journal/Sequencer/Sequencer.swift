@@ -22,7 +22,8 @@ package struct Sequencer: Sendable {
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
     private var deletedNames: DeletedNameQuota?
-    /// For each topic, the stamp of the last change that this process has restated. At most one per existing topic.
+    /// For each existing topic, the stamp of the last settings change that `restateSettings` has copied into this
+    /// process's journal.
     private var restated: [TopicName: Stamp] = [:]
     /// The topics to which this node's clients cannot add messages. The records of peers are still accepted.
     package var indexShortage = IndexShortage.nobody
@@ -124,7 +125,8 @@ package struct Sequencer: Sendable {
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         } else if case .changed(_?)? = draft.row?.readers {
-            // A concurrent creation has turned the table into a stream, which would show the row to everybody.
+            // The draft is a row with restricted readers, but a concurrent creation has turned the table into a stream.
+            // A stream would show the row to everybody.
             return .failure(.topicChanged)
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
@@ -150,7 +152,8 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Restates the settings that decide who may read a topic: its own, and for dead letters those of their source.
+    /// Calls `restateSettings` for each topic whose settings decide who may read `entry`. These are the topic itself
+    /// and, for a dead-letter topic, its source topic.
     private mutating func restateReadPermissions(
         of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]
     ) {
@@ -160,12 +163,14 @@ package struct Sequencer: Sendable {
         }
     }
 
-    /// If another process made the last change to a topic's settings, repeats that change once in this process's own
-    /// journal.
+    /// Copies the last change of a topic's settings into this process's own journal, if another process made that
+    /// change. Each change is copied only once.
     ///
-    /// A peer accepts a message only after the earlier registry records of the message's own origin (`Record.seen`).
-    /// Without the copy, a message could overtake the change that made its topic private. The copy's revision is one
-    /// lower and its time is later. So it replaces the settings that the change replaced, but never the change itself.
+    /// Without the copy, a message could reach a peer before the change that made its topic private. The reason is that
+    /// a peer waits only for the earlier registry records of the message's own writer (`Record.seen`).
+    ///
+    /// The copy has a later time than the change, but a revision that is one lower. So the copy wins against the older
+    /// settings, and loses against the change itself.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
         // A change with revision 0 is itself a copy, and there is no lower revision.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
@@ -225,8 +230,8 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // Repeat the deletion of the source's earlier generations. A peer that still has one of them would let its
-            // readers see the new dead letters.
+            // If the source topic was deleted and created again, repeat that deletion. A peer that missed the deletion
+            // would let the readers of the old source topic see the new dead letters.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -240,9 +245,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // A peer may have missed the deletion of the previous topic. It would then confirm the creation, but keep
-        // publishing to the previous topic, for that topic's readers. So repeat the deletion. It comes after the
-        // creation, so that the peer never sees the name unused.
+        // If an earlier topic had this name, repeat its deletion. A peer that missed the deletion would confirm the
+        // creation, but would keep publishing to the old topic and its readers. Write the deletion after the creation,
+        // so that the peer never sees the name as unused.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -253,7 +258,8 @@ package struct Sequencer: Sendable {
     /// - Parameters:
     ///   - known: the definition that the caller used to check permissions, or nil. If the topic's permissions have
     ///     changed since then, the call is refused.
-    ///   - isByOwnerOrAdmin: whether a removal of rights wins against the concurrent removals of other managers.
+    ///   - isByOwnerOrAdmin: whether the caller is the topic's owner or an admin. If such a caller removes rights, the
+    ///     change wins against concurrent changes by other users (see ``RevisionStep``).
     ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func change(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?,
@@ -265,11 +271,13 @@ package struct Sequencer: Sendable {
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
-        // A concurrent change that sets only the retention carries the old mask. It must not bring back removed rights.
+        // A change that removes rights gets a much higher revision. Otherwise it could lose against a concurrent change
+        // of the retention, which carries the old permission mask and would bring the rights back.
         let removesRights = !settings.permission.covers(topic.settings.permission)
         let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
-        // Until all nodes are upgraded, write what an older build can read, so that the upgrade can be rolled back.
+        // Older builds cannot read a change that names the owner. Omit the owner until all nodes are upgraded, so that
+        // the upgrade can be rolled back.
         let owner = wireVersion >= WireVersions.ownersInChanges ? topic.owner : nil
         return write(
             .changed(topic.name, generation: topic.generation, revision: revision, settings: settings, owner: owner),
@@ -293,7 +301,8 @@ package struct Sequencer: Sendable {
 
     /// Replaces a topic with an empty one that has the same owner, groups and settings. Returns the new definition.
     ///
-    /// The creation is written first, and takes effect with the deletion. So no node ever sees the name unused.
+    /// The new topic's creation is written first, but takes effect only when the old topic's deletion follows. So no
+    /// node ever sees the name as unused.
     ///
     /// - Parameter known: the definition that the caller used to check permissions. If the topic's permissions have
     ///   changed since then, the call is refused.

@@ -12,9 +12,9 @@ package struct Principal: Equatable, Sendable {
     /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
     /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Additional rights for clients of a protocol that checks each command against its own access rules. On a stream,
-    /// such a client can use one of these rights only if the stream's permission mask also gives it to guests. The
-    /// rights do not apply to system topics, tables or requests to responders.
+    /// Additional rights for clients whose protocol checks each command against its own access rules. The rights apply
+    /// to a stream only if its permission mask also gives them to guests. They never apply to system topics, tables or
+    /// requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(

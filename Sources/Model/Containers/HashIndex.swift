@@ -41,8 +41,9 @@ package struct HashIndex: Sendable {
     /// Removes the position of an element.
     @usableFromInline package mutating func remove(_ position: Int, hash: UInt32) {
         guard var hole = bucket(hash: hash, where: { $0 == position }) else { return }
-        // A search stops at an empty bucket. So each later entry whose search passes the hole moves into the hole
-        // (Knuth, The Art of Computer Programming, volume 3, §6.4, algorithm R).
+        // The removal leaves a hole, and a search stops at an empty bucket. So if the hole would make a later entry
+        // unreachable, move that entry into the hole (Knuth, The Art of Computer Programming, volume 3, §6.4, algorithm
+        // R).
         var index = wrapped(hole + 1)
         while !buckets[index].isEmpty {
             if wrapped(index - Int(buckets[index].hash)) >= wrapped(index - hole) {

@@ -61,7 +61,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicConfirmations: UInt8 = 10
     /// The first version in which the peer messages of durable consumers contain the rights of clients.
     package static let consumerRights: UInt8 = 10
-    /// The first version in which presence entries and requests say what their sender knows about the topic.
+    /// The first version in which presence entries and requests say which state of the topic their sender knows.
     package static let topicVersions: UInt8 = 11
     /// The first version in which nodes know the spare numbers of ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11

@@ -69,11 +69,11 @@ package struct PresenceEntry: Equatable, Sendable {
     /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
     /// member: its encoded address, plus any group options.
     package var state: [UInt8]
-    /// For a topic member, a typing user or a responder: the generation of the topic to which the entry belongs. It is
-    /// nil if a member waits for its topic to be created, or if the entry comes from an older node.
+    /// The generation of the topic to which the entry belongs. Set for topic members, typing users and responders. It
+    /// is nil while a member waits for its topic to be created, and in entries from nodes that run an older build.
     package var generation: UInt32?
-    /// For a topic member or a typing user: what the entry's node knew about the topic when it announced the entry.
-    /// Other nodes show the entry only when they know as much.
+    /// The version of the topic that the announcing node knew. Other nodes hide the entry until they know this version
+    /// or a newer one. Set for topic members and typing users.
     package var topicVersion: TopicVersion?
 
     package init(user: String, since: WallTime, state: [UInt8] = [], generation: UInt32? = nil) {
@@ -83,7 +83,7 @@ package struct PresenceEntry: Equatable, Sendable {
         self.generation = generation
     }
 
-    /// Whether the entry belongs to another topic with the same name.
+    /// Whether the entry belongs to a different generation of the topic, for example to one that was deleted.
     ///
     /// - Parameter current: the topic's current generation; nil if the topic does not exist.
     package func isOfOtherGeneration(than current: UInt32?) -> Bool { generation != nil && generation != current }
@@ -185,7 +185,7 @@ package struct PresenceList: Equatable, Sendable {
         self.subscribers = subscribers
     }
 
-    /// Returns the list without the members of other topics with the same name.
+    /// Returns the list without the members that belong to a different generation of the topic.
     ///
     /// - Parameter generation: the topic's current generation; nil if the topic does not exist.
     package func limited(to generation: UInt32?) -> PresenceList {

@@ -116,7 +116,8 @@ package struct Gap: Equatable, Sendable {
 /// The result of a read.
 package struct TopicPage: Sendable {
     package var messages: [Sequenced]
-    /// The ranges of offsets whose messages are gone, in order. Set only in the read modes `following` and `resolve`.
+    /// The ranges of offsets whose messages are gone. In the read mode `history`, only messages that were lost to
+    /// damage are listed.
     package var gaps: [Gap]
     /// The partitions that the request's cursor lists, but that are so old that this node has forgotten them.
     package var forgotten: [Partition]

@@ -1,5 +1,5 @@
-/// A range of positions in one journal. The records at these positions no longer exist on any node: they have expired,
-/// were removed by compaction, or were lost.
+/// A range of positions in one journal whose records are missing: they have expired, were removed by compaction, or
+/// were lost. A node reports such a range to its peers, or asks them for the records to repair its log.
 package struct AbsentRange: Equatable, Sendable {
     package let origin: Origin
     package let slot: Slot

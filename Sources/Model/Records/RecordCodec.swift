@@ -5,8 +5,11 @@ extension Record {
     /// All other records use version 1, so that older nodes can read them.
     package static let formatVersion: UInt8 = 3
 
-    /// The version in which this record is encoded. An older build refuses a log with an unknown version. But it takes
-    /// unknown content in a known version for damage, and would start without the change that made a topic private.
+    /// The format version in which this record is encoded.
+    ///
+    /// New content needs a new version, so that an older build refuses to open the log. With an unchanged version, the
+    /// older build would treat the record as damaged and skip it. It could then miss the change that made a topic
+    /// private.
     private var encodedVersion: UInt8 {
         if case .topic(.changed(_, _, _, _, _?)) = body { return 3 }
         return message?.metadata == nil ? 1 : 2

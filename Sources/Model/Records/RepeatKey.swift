@@ -15,7 +15,7 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         payload: [UInt8]
     ) {
         var hasher = Hasher()
-        // The name's own hash has only 32 bits, which is too few to tell all topics apart.
+        // Hash the topic's full text. Its precomputed hash has only 32 bits, which is too few to tell all topics apart.
         hasher.combine(topic.text)
         hasher.combine(publisher)
         hasher.combine(messageID)
@@ -25,7 +25,8 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
             hasher.combine(payload.count)
             payload.withUnsafeBytes { hasher.combine(bytes: $0) }
         }
-        // A hasher's state has 256 bits, so one more input gives a second, independent result.
+        // Get the second 64 bits by hashing one more value. The two results are independent, because a hasher's state
+        // has 256 bits.
         var extended = hasher
         extended.combine(true)
         low = hasher.finalize()

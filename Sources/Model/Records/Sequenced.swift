@@ -94,8 +94,8 @@ package struct Draft: Sendable {
     /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
-    /// Other topics whose permissions decide who may read the message. No peer gets the message before it has the
-    /// settings that this node knows for them.
+    /// Other topics whose permissions decide who may read the message. A peer receives these topics' current settings
+    /// before it receives the message.
     package var governingTopics: [TopicName] = []
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?

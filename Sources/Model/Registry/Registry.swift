@@ -91,7 +91,8 @@ package struct Registry: Equatable, Sendable {
         let known = schedules[change.id]
         var entry = known ?? ScheduleEntry(change, stamp: stamp)
         let isNews = entry.merge(change, stamp: stamp)
-        // Store the entry even if the change is no news, because the entry may have learned its user.
+        // Store the entry even if the change has no effect on the schedule, because the change may have supplied the
+        // entry's missing `user`.
         schedules[change.id] = entry
         scheduleUsage.replace(known, by: entry, id: change.id)
         return isNews || known == nil
@@ -103,8 +104,8 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// The time of the record that created a schedule. It is later than the creation of every topic that the record's
-    /// node knew. Returns zero if the schedule was removed.
+    /// The timestamp of the record that created a schedule; zero if the schedule was removed. Every topic that the
+    /// creating node knew at that moment has an earlier creation time.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time

@@ -22,8 +22,9 @@ extension TopicEntry {
 }
 
 extension TopicEntry.Generation {
-    /// Writes the number, the flags, and the parts that the flags announce: the creation (1), the settings that name no
-    /// owner (2), and the changes that name one (4). Initial settings are written with the stamp of the creation.
+    /// Writes the generation's number and a byte of flags. The flags say which parts follow: the creation (1), the
+    /// settings without an owner (2), and the changes with an owner (4). The initial settings are written as settings
+    /// without an owner, and get the stamp of the creation.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }
         if let creation, let initialSettings {

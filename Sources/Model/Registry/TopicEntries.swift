@@ -1,6 +1,7 @@
 /// The entries of a registry, by topic name and in no particular order.
 ///
-/// An entry contains its name. A dictionary would store each name again, which takes three times the size of the entry.
+/// This is not a dictionary, because an entry already contains its name. Storing the name again as a key would take
+/// three times as much memory as the entry itself.
 package struct TopicEntries: Sequence, Equatable, Sendable {
     private var entries = PagedArray<TopicEntry>()
     private var index = HashIndex()

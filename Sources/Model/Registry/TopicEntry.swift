@@ -20,10 +20,12 @@ package struct TopicEntry: Equatable, Sendable {
     package struct Generation: Equatable, Sendable {
         package let number: UInt32
         package var creation: Creation?
-        /// The settings of `creation`; nil if it is unknown, or if a change has replaced them.
+        /// The settings with which the topic was created; nil if the creation is unknown, or if a change has replaced
+        /// these settings.
         var initialSettings: TopicSettings?
-        /// The winning change for each owner, newest first. The changes for other owners are kept because an earlier
-        /// creation can still arrive.
+        /// The winning change of settings for each owner, newest first. Only a change for the current owner takes
+        /// effect. The others are kept because the owner can still change: an earlier creation by another user may
+        /// arrive late.
         var changes: [Settings] = []
     }
 
@@ -244,8 +246,8 @@ extension TopicEntry.Generation {
 }
 
 extension TopicEntry.Settings {
-    /// Whether this change wins against `other`. A change that has passed through an older node has lost its owner, so
-    /// the same change can be known with and without one.
+    /// Whether this change wins against `other`. The same change can arrive with and without its owner, because nodes
+    /// with an older build drop that field. The copy with the owner then wins.
     fileprivate func precedes(_ other: Self) -> Bool {
         (revision, stamp, owner == nil ? 0 : 1) > (other.revision, other.stamp, other.owner == nil ? 0 : 1)
     }

@@ -1,7 +1,9 @@
-/// How far a node knows the history of one topic name: its deletions, its creation and its changes of settings.
+/// Identifies the state of a topic as one node knows it: the generation, the creation and the last change of settings.
 ///
-/// A node sends this along with data that is in no journal. The receiver can then tell whether it has missed a change
-/// that decides who may see the data. The type is a class, so that an optional version has the size of a pointer.
+/// A node attaches the version to data that is not replicated through a journal, such as presence entries. The receiver
+/// can then tell whether it has missed a change that decides who may see the data.
+///
+/// The type is a class, so that an optional version has the size of a pointer.
 package final class TopicVersion: Equatable, Sendable {
     /// The current generation. If the topic does not exist, the last deleted one.
     private let generation: UInt32
@@ -32,9 +34,9 @@ package final class TopicVersion: Equatable, Sendable {
             change: entry.lastChange.map { Change(revision: $0.revision, stamp: $0.stamp) })
     }
 
-    /// Whether a registry with this entry has this version or a newer one.
+    /// Whether `entry` is at this version or a newer one.
     ///
-    /// - Parameter entry: nil if the registry does not know the name.
+    /// - Parameter entry: the topic's entry in the receiver's registry; nil if the registry does not know the name.
     package func isReached(by entry: TopicEntry?) -> Bool {
         if generation <= entry?.ended ?? 0 { return true }
         guard let own = entry.map(TopicVersion.init(of:)), own.generation == generation, let creation,
@@ -43,7 +45,8 @@ package final class TopicVersion: Equatable, Sendable {
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // The sender's creation has lost. Its change may never take effect, so it is enough that the change is known.
+        // The sender knows a creation that has lost against an earlier one, so the sender's change of settings may
+        // never take effect here. It is enough that this node has received that change or a newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }

@@ -35,9 +35,10 @@ extension RowVersion {
     }
 }
 
-/// Weighs rows for a node's limit on the number of rows. A row with a long key or many readers counts as several rows.
+/// Computes how much a row counts toward a node's row limit. A row with a long key or many readers counts as several
+/// rows.
 package enum RowSize {
-    /// The bytes of memory, used by a row's key and reader names, that add 1 to the row's weight.
+    /// The number of bytes that count as one extra row. Only the memory of the key and of the readers' names counts.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.

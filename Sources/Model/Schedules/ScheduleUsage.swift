@@ -1,4 +1,5 @@
-/// Counts the schedules of the cluster and of each user, so that checking a limit need not visit every id ever used.
+/// Counts the schedules of the cluster and of each user. With these counts, a limit can be checked without visiting
+/// every schedule id that was ever used.
 struct ScheduleUsage: Equatable, Sendable {
     /// The ids of the existing schedules.
     private(set) var liveIDs: Set<String> = []
@@ -11,7 +12,8 @@ struct ScheduleUsage: Equatable, Sendable {
         /// The number of removed schedules by the hour of their removal. It grows by at most one entry an hour.
         private var removals: [Int64: Int] = [:]
 
-        /// The number of ids in use: those of existing schedules, and those removed in a later hour than `time`.
+        /// The number of ids in use. It counts the existing schedules, and the schedules that were removed after the
+        /// hour that contains `time`.
         func ids(since time: WallTime) -> Int {
             let oldest = Self.hour(of: time)
             var total = live
@@ -30,7 +32,8 @@ struct ScheduleUsage: Equatable, Sendable {
         private static func hour(of time: WallTime) -> Int64 { time.milliseconds / 3_600_000 }
     }
 
-    /// Always true. The counts follow from the entries, which the registry compares without their users.
+    /// Always true, so that the counts cannot make two registries differ. The counts depend on each entry's `user`, and
+    /// comparing registries ignores that field.
     static func == (left: ScheduleUsage, right: ScheduleUsage) -> Bool { true }
 
     func counts(of user: String) -> Counts { users[user] ?? Counts() }

@@ -70,15 +70,15 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
-    /// Whether somebody other than `user` has reused the name of a deleted topic for this one after `time`.
+    /// Whether this topic reuses the name of a deleted topic, was created after `time`, and is not owned by `user`.
     package func isTakenOver(after time: HybridTime, from user: String) -> Bool {
         generation > 1 && created > time && owner != user
     }
 
     /// Whether this topic is the dead-letter topic of `source`.
     ///
-    /// A dead-letter topic with the right name can be a leftover: it holds the dead letters of an earlier, deleted
-    /// topic with the source's name. Its generation shows this (see ``DeadLetterGeneration``).
+    /// The name alone is not enough. If the source was deleted and created again, the dead-letter topic may be left
+    /// over from the old source. The generation number reveals this (see ``DeadLetterGeneration``).
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && DeadLetterGeneration.source(of: generation) >= source.generation
     }

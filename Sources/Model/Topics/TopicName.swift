@@ -31,7 +31,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     }
 
     /// Whether this is a system topic with only one level, such as `$groups`. The node's own topics have such names, so
-    /// limits on memory do not stop their creation.
+    /// these topics can be created even when a memory limit is reached.
     package var isTopLevelSystem: Bool { isSystem && !text.utf8.contains(UInt8(ascii: "/")) }
 
     /// The prefix of dead-letter topics. For example, the dead letters of `orders` go to `$dead/orders`.
@@ -191,7 +191,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
-        // Comparing the texts would normalize the filter again for every name.
+        // The filter is not in normal form, so comparing texts would normalize it again for every name. Compare the
+        // hashes of the levels instead.
         if !normalForm.isComposed { return covers(name.hashedLevels, isSystem: name.isSystem) }
         let areComposed = name.normalForm.isComposed
         var (filter, name) = (text, name.text)

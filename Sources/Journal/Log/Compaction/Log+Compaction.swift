@@ -91,9 +91,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Unlike `nextSync()`, do not clear `isDirectoryDirty`, although the compaction will sync the directory. A
-        // regular sync may start later and still finish first. If the flag were cleared, the regular sync would skip
-        // the directory, and would report new files as durable while a crash could still lose them.
+        // The compaction will sync the directory, but `isDirectoryDirty` must stay set here (`nextSync()` clears it).
+        // The reason is that a regular sync can start later and still finish first. Without the flag, that sync would
+        // skip the directory. It would then report new files as durable while a crash could still lose them.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }

@@ -41,8 +41,8 @@ struct DuplicateIndex: Sendable {
     /// The number of copies in `groups`.
     private var groupedCount = 0
 
-    /// The number of keys held in memory, plus the messages that reuse a key without being duplicates. It includes the
-    /// obsolete ones that ``prune(where:)`` has not freed yet.
+    /// The number of keys in memory, including obsolete keys that ``prune(where:)`` has not freed yet. Messages that
+    /// share a key but are too far apart in time to be duplicates are counted separately.
     var allocatedCount: Int { max(groups.count, groupedCount - several.count) + singles.allocatedCount }
 
     /// The approximate memory used by the index, in bytes.

@@ -1,16 +1,19 @@
 import Model
 
-/// Whose topics take no new messages, because the log's index has used up its memory.
+/// Says which topic owners are stopped because the log's index has reached its memory limit. The topics of a stopped
+/// owner refuse new messages.
 package enum IndexShortage: Equatable, Sendable {
     /// The index has room.
     case nobody
     case owners(Set<String>)
     case everybody
 
-    /// Decides who must stop, if the index is above `limit`. All numbers are bytes.
+    /// Decides which owners to stop when the index is above `limit`. `usage` is the index memory of each owner. All
+    /// numbers are bytes.
     ///
-    /// Owners who use little keep a reserve (see `reserve(beyond:forUserWith:)`). The largest owner cannot use up this
-    /// reserve alone, however far it has exceeded the limit before it was stopped.
+    /// Owners who use little memory may continue, and share a reserve above the limit (see
+    /// `reserve(beyond:forUserWith:)`). They are stopped too when the reserve is used up. The largest owner alone
+    /// cannot cause this, however far it has exceeded the limit.
     package init(usage: [String: Int], limit: Int) {
         let (total, largest) = (usage.values.reduce(0, +), usage.values.max() ?? 0)
         if min(total - limit, total - largest) > reserve(beyond: limit, forUserWith: 0) {
@@ -20,8 +23,8 @@ package enum IndexShortage: Equatable, Sendable {
         }
     }
 
-    /// Whether a topic must refuse new messages. Tables have a limit of their own, and the node needs its own topics
-    /// and the dead letters to keep working.
+    /// Whether a topic must refuse new messages. Tables are exempt, because they have their own limit. The node's own
+    /// topics and dead-letter topics are exempt, because the node needs them to keep working.
     func stops(_ topic: TopicDefinition) -> Bool {
         switch self {
         case .nobody: return false
@@ -34,7 +37,8 @@ package enum IndexShortage: Equatable, Sendable {
 
 /// Compares the memory of a log's index with a limit.
 ///
-/// A measurement visits every topic. So the budget measures only when the new records could have filled the free room.
+/// Measuring is slow, because it visits every topic. So the next measurement waits until the log has appended enough
+/// records that the index could have reached the limit.
 package struct IndexBudget: Sendable {
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -44,10 +48,10 @@ package struct IndexBudget: Sendable {
     private var nextMeasurement: UInt64 = 0
     private var shortage = IndexShortage.nobody
 
-    /// - Parameter limit: the memory for the index in bytes, without the reserve.
+    /// - Parameter limit: the memory limit of the index in bytes. The reserve for small owners comes on top of it.
     package init(limit: Int) { self.limit = limit }
 
-    /// Measures the index if that is due. Returns the shortage if it has changed.
+    /// Measures the index if a measurement is due. Returns the new shortage, or nil if the shortage has not changed.
     ///
     /// - Parameter mayHaveShrunk: whether retention limits were applied since the last call.
     package mutating func update(from log: Log, mayHaveShrunk: Bool) -> IndexShortage? {

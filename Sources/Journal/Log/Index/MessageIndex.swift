@@ -61,7 +61,7 @@ struct MessageIndex: Sendable {
         bytes = UInt64(entry.payloadSize)
     }
 
-    /// The inverse of ``init(only:in:empty:)``. Returns nil if the index knows anything besides one message.
+    /// The inverse of ``init(only:in:empty:)``. Returns nil if the index holds any information besides one message.
     func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
         guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }

@@ -8,7 +8,7 @@ struct MessageIndexes: Sequence, Sendable {
     /// The index that every disk topic starts with. To save memory, all topics share it until their first change (copy
     /// on write).
     let empty: MessageIndex
-    // No topic is in both dictionaries.
+    // Each topic is either in `singles` or in `full`, never in both.
     private var singles = CompactDictionary<TopicGeneration, SingleMessage>()
     private var full = CompactDictionary<TopicGeneration, MessageIndex>()
 
@@ -48,11 +48,11 @@ struct MessageIndexes: Sequence, Sendable {
         }
     }
 
-    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. The position is valid
-    /// until any other change.
+    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. Any change that does not
+    /// go through that subscript invalidates the position.
     ///
-    /// This converts the compact index of a single message to the full form, which uses more memory. So call it only
-    /// for a topic that is likely to grow.
+    /// If the topic has the compact index of a single message, this method converts it to the full form, which uses
+    /// more memory. So call the method only for a topic that is likely to grow.
     mutating func position(of key: TopicGeneration) -> Int? {
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }

@@ -30,7 +30,8 @@ struct PartitionIndex: Sendable {
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
-    /// The partition's entry, if appending it to a new index gives exactly this index; nil otherwise.
+    /// The partition's only entry. The value is nil if the index cannot be rebuilt from one entry alone, for example
+    /// because it has more entries or has dropped some.
     var onlyEntry: Entry? {
         guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
         let entry = storage[0]
@@ -50,9 +51,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on that order. A new entry can have an earlier time than
-        // the previous entry, because a duplicate message can take its timestamp from the original, which another node
-        // wrote earlier.
+        // Keep the times ascending, because searches depend on that order. A new entry can be out of order if it is a
+        // duplicate: it may have taken the timestamp of the original message, which another node wrote earlier.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)

@@ -20,7 +20,8 @@ struct RowIndex: Sendable {
     /// The old versions that are still retained, keyed by local sequence number. `by` is the local sequence number of
     /// the newer version that replaced the old one.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
-    /// The readers of each row that has `readers`, keyed by the local sequence number of the row's newest version.
+    /// The allowed readers of each row that has a list of readers. The key is the local sequence number of the row's
+    /// newest version.
     private var readersBySequence: [UInt64: RowReaders] = [:]
 
     /// Whether some rows may be hidden from some users. Becomes true when a row version with a list of allowed readers
@@ -44,7 +45,8 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the index already has a version of that row, the newer of the two wins, and the
     /// method returns the location of the older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        // The copy of a retried write hides nothing if the index has a newer version, because nobody reads the copy.
+        // Revision 0 marks the duplicate that a retried write leaves. If the index has a newer version of the row,
+        // nobody will read the duplicate, so its list of readers must not mark the table as restricted.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
         if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {

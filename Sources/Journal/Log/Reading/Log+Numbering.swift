@@ -42,9 +42,9 @@ extension Log {
     /// - The node has restarted only once since it assigned the numbers. A crash can lose the last messages of the log,
     ///   and new messages then reuse their numbers. To tell old numbers from reused ones, the node must know where the
     ///   log ended at the restart, and it knows that only for the latest restart.
-    /// - It is certain that the log's indexes still contain all of the topic's partitions: the log has never removed an
-    ///   epoch, or the topic is younger than `epochMemory`. Removing a partition changes the numbers at the next
-    ///   restart.
+    /// - The log's indexes certainly still contain all of the topic's partitions. This matters because removing a
+    ///   partition changes the numbers at the next restart. No partition can be missing if the log has never removed an
+    ///   epoch, or if the topic is younger than `epochMemory`.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // `epoch` is the node's newest epoch (run) that the log has removed from its indexes. `completeOffset`
-            // means that the reader has all of the node's messages from the partition's epoch and earlier ones. Such a
-            // reader can have missed removed messages only if `epoch` is later.
+            // `completeOffset` means that the reader has all messages that the node wrote up to and including the
+            // partition's epoch (one run of the node). The log has removed the node's epochs up to `epoch`. So the
+            // reader can have missed removed messages only if `epoch` is later than the partition's epoch.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)

@@ -42,8 +42,9 @@ struct StartResolver {
     /// Finds the topic's newest `limit` messages. Returns, for each partition, the index of the first of these
     /// messages.
     ///
-    /// Each round looks `step` entries back in every partition, and takes these entries from the partition in which it
-    /// finds the newest time. No other partition has `step` newer entries, so a round never goes back too far.
+    /// The search moves backward in rounds. A round looks `step` entries back in every partition, and compares the
+    /// times of the entries that it finds there. Only the partition with the newest of these times moves back. This
+    /// never goes too far, because every other partition has fewer than `step` entries that are newer.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }

@@ -80,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Notes that the records lost in the most recently found damaged parts came before `sequence`, the local sequence
-    /// number of the next readable record. Changes only the parts whose `before` is still unknown.
+    /// Sets `before` to `sequence` in the damaged parts that have no upper bound yet. `sequence` is the local sequence
+    /// number of the first readable record after these parts, so their lost records had lower numbers.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }

@@ -17,8 +17,8 @@ extension Log {
         }
     }
 
-    /// Handles records that peers sent for a repair but that could not be placed in segment `number`. Each is buffered
-    /// for a later damaged segment that may have contained it, if there is one.
+    /// Handles records that peers sent for a repair but that could not be placed in segment `number`. If a later
+    /// damaged segment may have contained a record, the record is buffered for that segment. Otherwise it is dropped.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             if let later = segment(wanting: record, after: number, isOpen: false) { addFound(record, for: later) }
