@@ -81,7 +81,7 @@ struct Subscriptions {
         guard let subscriber = subscribers[id], !subscriber.isPaused else { return }
         subscribers[id]?.isPaused = true
         queuedSubscribers.removeAll { $0 == id }
-        // A subscriber with presence stays subscribed, so that the connection remains a member of the topic.
+        // Keep a subscriber with presence subscribed. Unsubscribing would remove this client from the topic's members.
         if subscriber.options.presence || paused.contains(id) { return }
         subscribers[id]?.isLive = false
         paused.append(id)

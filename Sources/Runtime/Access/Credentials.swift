@@ -108,11 +108,11 @@ package struct Authentication: Sendable {
         return origins.contains("*") || trusts(origin, host: host)
     }
 
-    /// Whether pages from this origin may use the cookie. An origin is trusted if it is configured by name, matches the
-    /// `Host` header, or is a loopback address.
+    /// Whether pages from this origin may use the cookie. An origin is trusted if it is listed in ``origins``, matches
+    /// the `Host` header, or is a loopback address.
     ///
-    /// `*` is not enough. CORS does not apply to WebSockets, so with the cookie, any website could read its visitors'
-    /// private topics.
+    /// A `*` in ``origins`` does not make an origin trusted. CORS does not apply to WebSockets, so any website could
+    /// then use its visitors' cookies to read their private topics.
     private func trusts(_ origin: String, host: String?) -> Bool {
         if origins.contains(origin) { return true }
         guard let scheme = origin.range(of: "://") else { return false }

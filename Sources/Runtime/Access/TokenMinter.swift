@@ -23,11 +23,12 @@ package struct TokenMinter: Sendable {
         self.parties = parties
     }
 
-    /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second. If the principal has
-    /// no roles, the claim `roles` is omitted, and the token gets the configured default role. The token of a login is
-    /// the exception: it has exactly the roles that the users file lists, even if there are none.
+    /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second.
     ///
-    /// - Parameter renewal: nil unless the token is for a login.
+    /// A login token always has the claim `roles`, even if the list is empty. Other tokens omit an empty list, and so
+    /// get the configured default role.
+    ///
+    /// - Parameter renewal: the conditions for renewing a login token; nil for other tokens.
     package func token(for principal: Principal, at wall: WallTime, renewal: TokenRenewal? = nil) -> String {
         var writer = JSONWriter()
         writer.beginObject()

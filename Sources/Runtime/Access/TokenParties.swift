@@ -3,15 +3,15 @@ import JSON
 
 /// The audience and the issuer that a token must name in its claims `aud` and `iss` (RFC 8725 §3.8 and §3.9).
 ///
-/// An identity provider often signs the tokens of many applications with one key. Without these checks, a token for any
-/// of them is valid here too.
+/// An identity provider often signs the tokens of many applications with one key. If the node did not check these
+/// claims, it would also accept tokens that are meant for other applications.
 package struct TokenParties: Equatable, Sendable {
-    /// The value that `aud` must have or list; nil if the claim is not checked.
+    /// The required audience; nil accepts any. The claim `aud` must equal this value, or be a list that contains it.
     let audience: String?
     /// The value that `iss` must have; nil if the claim is not checked.
     let issuer: String?
 
-    /// An empty text counts as nil, as in Centrifugo.
+    /// An empty string counts as nil, as in Centrifugo.
     package init(audience: String? = nil, issuer: String? = nil) {
         self.audience = audience == "" ? nil : audience
         self.issuer = issuer == "" ? nil : issuer

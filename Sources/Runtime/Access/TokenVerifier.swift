@@ -29,7 +29,8 @@ package struct TokenVerifier: Sendable {
     /// Whether there are keys to verify tokens with.
     package var canVerify: Bool { !keys.isEmpty }
 
-    /// Returns a verifier with the same keys that expects the audience and the issuer in `other`, where they are set.
+    /// Returns a copy of this verifier that expects the audience and the issuer in `other`. If one of the two is nil in
+    /// `other`, the copy keeps the current value.
     func expecting(_ other: TokenParties) -> TokenVerifier {
         TokenVerifier(keys: keys, defaultRole: defaultRole, parties: other.completed(with: parties))
     }

@@ -63,8 +63,8 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Removes the roles and groups that the file does not give to the principal's user. Nothing is removed if the file
-    /// lists the user as an admin, or does not list the user.
+    /// Returns the principal with only those roles and groups that the file lists for its user. The principal is
+    /// returned unchanged if the user is an admin or is not in the file.
     func restricting(_ principal: Principal) -> Principal {
         guard let user = users[principal.user], !user.roles.contains(AccessPolicy.admin) else { return principal }
         return Principal(

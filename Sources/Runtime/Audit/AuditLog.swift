@@ -87,8 +87,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // To read a topic, a user needs both the topic's permission mask and a role to allow it. Let the mask
-                // allow everybody to read, so that only the roles decide.
+                // A user can read a topic only if both the topic's permission mask and one of the user's roles allow
+                // it. This mask allows everybody to read, so that only the roles decide.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))

@@ -1,17 +1,17 @@
 import Broker
 import Journal
 
-/// Derives the limits on stored data from a node's memory. This data must never fill the memory, because the node
-/// cannot free it by closing connections.
+/// Derives the limits on stored data from a node's memory. Stored data must never fill the memory, because closing
+/// connections does not free this data.
 ///
-/// Topics may use a third of the memory, the log's index a quarter, rows an eighth, message ids an eighth, and the
-/// names of deleted topics 1/32. Even if all shares are full, about an eighth is left for connections.
+/// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
+/// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
 package struct MemoryShares {
     /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
     private static let topicBytes = 1_200
-    /// What each further event loop adds to the memory of a topic.
+    /// The extra memory that a topic needs for each additional event loop.
     private static let topicBytesPerLoop = 130
-    /// The memory of the largest row that counts only once towards the limit (see `RowSize`).
+    /// The maximum memory of a normal row. A larger row counts as several rows towards the limit (see `RowSize`).
     private static let rowBytes = 800
     /// The memory of a remembered message id.
     private static let messageIDBytes = 256
@@ -32,19 +32,20 @@ package struct MemoryShares {
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
-        // Users with few topics may exceed the normal limit by a quarter. Even then, some room is left for admins.
+        // Stay well below the ceiling, because users with few topics may exceed the normal limit by 25%. Admins must
+        // still be able to create topics after that.
         topics = min(ShardSettings().topics, topicCeiling / 4 * 3)
-        // Users with few rows may exceed the normal limit by a quarter too.
+        // Users with few rows may exceed the normal limit by 25%, which raises 1/10 of the memory to 1/8.
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
-        // Users with few messages may exceed the normal limit by a quarter.
+        // Users with few messages may exceed the normal limit by 25%, which raises 1/5 of the memory to 1/4.
         indexBytes = bytes / 5
-        // The names need 4 MB before the cluster purges them by itself.
+        // Allow at least 4 MiB, because the cluster does not purge the names automatically until they take about 4 MB.
         deletedNameBytes = max(bytes / 32, 4 << 20)
     }
 }
 
 extension NodeConfiguration {
-    /// nil if the memory has no limit.
+    /// The limits on stored data; nil if no memory limit is set.
     var memoryShares: MemoryShares? { limits.memoryBytes.map { MemoryShares(bytes: $0, loops: loops) } }
 }

@@ -1,7 +1,7 @@
 import Foundation
 
-/// The memory that this process may use, in bytes: the lowest limit of its control group and the group's ancestors, or
-/// the machine's memory if that is less. Supports versions 1 and 2 of control groups (cgroups(7)).
+/// The memory that this process may use, in bytes. This is the machine's memory, capped by the limits of the process's
+/// control group and of all its parent groups. Supports versions 1 and 2 of control groups (cgroups(7)).
 ///
 /// - Parameter read: returns the text of a file, or nil if the file cannot be read.
 package func usableMemory(

@@ -7,7 +7,8 @@ import Synchronization
 /// Files are kept open between calls. A sync does not hold the lock, so appends and reads can continue during a sync.
 package final class DirectoryStorage: Storage {
     private let path: String
-    /// Stays open, so that a shortage of descriptors cannot make a sync fail. A failed sync stops the log for good.
+    /// The directory is kept open, so that syncing it cannot fail for lack of file descriptors. A failed sync would
+    /// stop the log until the node restarts.
     private let directory: OpenFile
     private let open = Mutex<[String: OpenFile]>([:])
 

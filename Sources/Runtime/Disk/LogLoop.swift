@@ -13,7 +13,7 @@ struct LogLoop: ~Copyable {
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
-    /// Whether the time for surveys ran out, so that some of them may not have been tried.
+    /// Whether `answerSurveys` stopped at its time limit, so that `surveys` may contain lookups that it has not tried.
     private var hasPostponedSurveys = false
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
@@ -41,7 +41,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// How long the thread answers reads before it returns to its other work. Surveys get the same time.
+    /// How long the thread answers reads before it returns to its other work. The lookups in `surveys` get the same
+    /// amount of time.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -78,7 +79,7 @@ struct LogLoop: ~Copyable {
                 execute(command, written)
             }
             write(written)
-            // Start the sync and report its result before any read, because publishers wait for both.
+            // Publishers are waiting, so start the next sync and report completed syncs before answering any reads.
             startSyncIfDue(syncs)
             notifyDurable()
             checkSyncDuration()
@@ -86,7 +87,8 @@ struct LogLoop: ~Copyable {
             answerSurveys()
             if clocks().monotonic >= scrubAt, let ticket = beginScrub() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
-            // A deferred sync may have become due during the reads. `nextWakeup` sets no timer for an overdue sync.
+            // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
+            // for an overdue sync.
             startSyncIfDue(syncs)
             if clocks().monotonic >= compactAt, !hasFailed {
                 if let ticket = compact() {
@@ -282,7 +284,7 @@ struct LogLoop: ~Copyable {
         notify(.failed(error))
     }
 
-    /// Answers the surveys in order, until ``readTimeLimit`` is reached.
+    /// Answers the queued lookups of message locations (surveys) in order, until ``readTimeLimit`` is reached.
     private mutating func answerSurveys() {
         hasPostponedSurveys = false
         guard !surveys.isEmpty else { return }

@@ -48,7 +48,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var isConsole = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
-    /// Nil while a ``BareSocket`` holds the permit.
+    /// Counts this connection towards the connection limits. Nil while a ``BareSocket`` holds the permit.
     private var permit: ConnectionPermit?
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
@@ -110,20 +110,22 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// Whether some of the client's input or requests wait until the loop has served its other clients. If the socket
-    /// closes meanwhile, the session stays open and keeps its permit until this work is done.
+    /// Whether some of the client's input or requests are postponed, so that the loop can serve its other clients
+    /// first. Even if the socket closes, the session stays open and keeps its permit until the postponed work is done.
     var hasPostponedWork: Bool { false }
 
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
-    /// Calls ``disconnected()`` and returns true, unless the loop must serve its other clients first.
+    /// Ends the session by calling ``disconnected()``. Returns false, and does nothing, if the loop must serve its
+    /// other clients first.
     func disconnectIfLoopHasTime() -> Bool {
         disconnected()
         return true
     }
 
-    /// Called when the socket has closed but the session cannot end yet. Call ``disconnected()`` when it can.
+    /// Called when the socket has closed but the session cannot end yet. An override must call ``disconnected()`` once
+    /// the postponed work is done.
     func finishPostponedWork() {}
 
     /// Records why the connection ends, for operators.
@@ -151,12 +153,14 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private func transportClosed() {
         transport = nil
         closeTimer.take()?.cancel()
-        // The last requests can cause a delivery, and the descriptor may already belong to another connection.
+        // Stop writing to the descriptor, which may already belong to another connection. The client's remaining
+        // requests could otherwise cause a message to be sent there.
         if let connection { loop.stopDirectSend(connection) }
         _ = outbound.takeAll()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
-        // Behind a proxy, the client's address was counted only until the socket closed.
+        // The session outlives its socket, and must still count towards the limit of the client's address. For a client
+        // behind a proxy, that count ended with the socket, so let the permit count the address again.
         permit = permit?.countingTowards(address)
         finishPostponedWork()
     }

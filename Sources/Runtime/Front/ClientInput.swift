@@ -1,10 +1,10 @@
 import DequeModule
 import NIOCore
 
-/// The state of one client's input: the bytes and requests that wait, and the reasons why the input is paused.
+/// The state of one client's input: the postponed bytes and requests, and the reasons why the input is paused.
 ///
-/// It decides when a ``DuplexConnection`` may read, decode, and take a turn in the ``InputScheduler``. It performs no
-/// I/O. Postponed requests always go before postponed bytes, and both go before new input.
+/// This type decides when a ``DuplexConnection`` may read, decode, and take a turn in the ``InputScheduler``. It
+/// performs no I/O. Postponed requests are processed first, then postponed bytes, and then new input.
 package struct ClientInput<Request> {
     /// The reasons to pause a client's input. Each one starts and ends independently of the others.
     package struct Pauses: OptionSet, Sendable {
@@ -21,12 +21,12 @@ package struct ClientInput<Request> {
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// The client has sent many ``NoOpMessages``, or its next request must wait for earlier changes to topics. This
-        /// short pause stops decoding and submitting, but not reading.
+        /// A short pause in which the node still reads, but does not decode input or submit requests. It starts when
+        /// the client has sent many ``NoOpMessages``, or when its next request must wait for earlier changes to topics.
         package static var rest: Self { Self(rawValue: 16) }
     }
 
-    /// The facts about the connection on which the decisions depend.
+    /// The state of the connection, as far as ``ClientInput`` needs it for its decisions.
     package struct Connection: Sendable {
         let stage: ConnectionStage
         let hasSocket: Bool
@@ -50,20 +50,22 @@ package struct ClientInput<Request> {
     /// The approximate memory of a postponed request without its content, in bytes.
     private static var requestBytes: Int { MemoryLayout<Request>.stride + 120 }
 
-    /// Received bytes that are not decoded yet; never empty. These are at most two reads, or what the kernel had
-    /// buffered when the client closed the socket.
+    /// Received bytes that are not decoded yet; nil if there are none. The buffer normally holds at most two socket
+    /// reads. After the client has closed the socket, it can hold everything that the kernel had buffered.
     private var bytes: ByteBuffer?
-    /// Requests that wait until the loop has served its other clients. This happens after a request has changed topics
-    /// that have many subscriptions. No input is decoded meanwhile, so the queue holds the requests of one step.
+    /// Requests that wait until the loop has served its other clients. Requests are postponed after an expensive one: a
+    /// change to topics that have many subscriptions. The queue stays short, because decoding stops until it is empty.
     private var requests = Deque<Request>()
-    /// Closes the connection after the postponed requests; nil unless the client's input has ended behind them.
+    /// The action that closes the connection once the postponed requests have run. It is set if the client's input ends
+    /// while requests are still postponed.
     private var close: (() -> Void)?
     /// The size of the messages that the postponed requests came from, in bytes.
     private var contentBytes = 0
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
     private var pauses: Pauses = []
-    /// Whether the connection is decoding a read. The rest of that read is neither decoded nor postponed yet.
+    /// Whether the connection is decoding the bytes of a socket read. The undecoded part of that read is not in
+    /// `bytes`, but still counts as pending work.
     private var isInRead = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
@@ -92,14 +94,15 @@ package struct ClientInput<Request> {
         endPause(for: .unreadReplies)
     }
 
-    /// Whether no pause forbids reading from the socket.
+    /// Whether the node may read from the socket. Every pause except `rest` stops reading.
     package var mayRead: Bool { pauses.subtracting(.rest).isEmpty }
 
     package func mayDecode(on connection: Connection) -> Bool {
         guard connection.stage != .closed, !hasPostponedRequests, !isPaused(for: .rest) else { return false }
-        // A closing connection must still find the client's close frame.
+        // A closing connection ignores the other pauses, because it must decode input to find the client's close frame.
         guard connection.stage == .open else { return true }
-        // A client whose socket has closed cannot read or acknowledge anything, so do not wait for that.
+        // Once the socket has closed, ignore the pauses that wait for the client to read or acknowledge something. They
+        // would never end.
         return pauses.isDisjoint(
             with: connection.hasSocket ? [.controlPlane, .dialect, .unreadReplies] : .controlPlane)
     }
@@ -112,7 +115,7 @@ package struct ClientInput<Request> {
 
     package mutating func readEnded() { isInRead = false }
 
-    /// Keeps received bytes for a later turn, behind those that already wait.
+    /// Appends received bytes to the postponed ones, to be decoded in a later turn.
     package mutating func postpone(bytes received: UnsafeRawBufferPointer) {
         guard !received.isEmpty else { return }
         if bytes == nil { bytes = ByteBuffer(bytes: received) } else { bytes?.writeBytes(received) }
@@ -126,19 +129,20 @@ package struct ClientInput<Request> {
 
     // MARK: Requests
 
-    /// Whether requests wait, or the close that follows them.
+    /// Whether any requests are postponed. A postponed close counts as a request.
     package var hasPostponedRequests: Bool { !requests.isEmpty || close != nil }
 
     /// Queues requests behind the postponed ones.
     package mutating func postpone(requests later: [Request]) { requests += later }
 
-    /// Keeps the action that closes the connection until the postponed requests are executed.
+    /// Stores the action that closes the connection, so that it can run after the postponed requests.
     package mutating func postpone(close action: @escaping () -> Void) { close = action }
 
     /// Puts requests that the broker has not executed back at the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 
-    /// Records the size of the messages that the postponed requests came from, if any are postponed.
+    /// Records the size of the client messages that contained the postponed requests. Does nothing if no requests are
+    /// postponed.
     package mutating func setContentBytes(_ count: Int) {
         if hasPostponedRequests { contentBytes = count }
     }
@@ -150,7 +154,8 @@ package struct ClientInput<Request> {
         return next
     }
 
-    /// If no request is left, frees the memory of the queue and returns the postponed close, which the caller must run.
+    /// Frees the queue's memory if no requests are left. In that case, also returns the postponed action that closes
+    /// the connection, if there is one. The caller must run the action.
     package mutating func requestsSubmitted() -> (() -> Void)? {
         guard requests.isEmpty else { return nil }
         (requests, contentBytes) = ([], 0)
@@ -164,7 +169,7 @@ package struct ClientInput<Request> {
 
     // MARK: Turns
 
-    /// Whether the session must stay open even if the socket closes.
+    /// Whether there is input left to process. If so, the session must stay open even if the socket closes.
     package func hasWork(on connection: Connection) -> Bool {
         hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
     }

@@ -57,7 +57,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         loop.counters[.bytesReceived] += UInt64(bytes.count)
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // Pausing costs system calls, so it starts only with the second read.
+            // Earlier input is still waiting, so stop reading. Reading is not stopped when input is first postponed,
+            // because stopping and resuming cost system calls.
             return setReading(false)
         }
         var rest = bytes
@@ -94,13 +95,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if transport == nil, stage != .closed, !hasPostponedWork { disconnected() }
     }
 
-    /// Asks for another turn, or resumes reading.
+    /// Asks the scheduler for another turn if postponed work remains. Otherwise, resumes reading.
     func endTurn() {
         input.endTurn()
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ending a session removes all its subscriptions, and many sockets can close at once. So this counts as input.
+    /// Ends the session within the loop's time limit for input. The limit applies because ending a session removes all
+    /// its subscriptions, which can be slow when many sockets close at once.
     override func disconnectIfLoopHasTime() -> Bool {
         guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
         let result = loop.input.runImmediately {
@@ -139,10 +141,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         requests = []
     }
 
-    /// Submits the last requests of a step. Also charges the rate limit for client messages that gave the broker no
-    /// work (`noOps`).
+    /// Submits the last requests of a decoding step. Also charges the rate limit for client messages that gave the
+    /// broker no work (`noOps`).
     ///
-    /// - Parameter size: the bytes of the messages in this step.
+    /// - Parameter size: the total size of the messages in this step, in bytes.
     func submit(
         _ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages, size: Int
     ) {
@@ -248,7 +250,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             submit(&requests)
             writeReply(frame(.binary, bytes))
         case .close(1000, let reason):
-            // The client has said goodbye, as with MQTT's DISCONNECT. Its last requests wait like any others.
+            // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may be
+            // postponed as usual, so close only after they have run.
             submitLast(&requests) { [unowned self] in close(code: 1000, reason) }
         case .close(let code, let reason):
             submitAll(&requests)
@@ -331,7 +334,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // These may be the requests of many MQTT packets that have waited for this reply.
+            // Allow postponing, because one reply can release many requests: MQTT packets may have queued up behind it.
             submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
@@ -384,7 +387,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .open, mayRead { setReading(true) }
     }
 
-    /// Pauses or resumes reading. Postponed input goes first: ``endTurn()`` resumes reading when none is left.
+    /// Pauses or resumes reading. Reading does not resume while postponed bytes remain; ``endTurn()`` resumes it after
+    /// they are decoded.
     func setReading(_ isReading: Bool) {
         if !isReading || !input.hasPostponedBytes { transport?.setReading(isReading) }
         scheduleTurn()

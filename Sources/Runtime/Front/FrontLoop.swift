@@ -67,7 +67,7 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
-    /// Whether the pause that ``Shard/needsPause`` asks for is already scheduled.
+    /// Whether a pause of this loop is already scheduled because of ``Shard/needsPause``.
     private var isShardPauseDue = false
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
@@ -230,8 +230,8 @@ package final class FrontLoop {
         for id in presenceLists.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
 
-    /// Starts a job outside the loop when it is its session's turn. A job without a session starts at once, and a job
-    /// of a closed session never starts.
+    /// Queues a job that runs outside the loop, such as a read of the log (see ``ServiceQueue``). A job that belongs to
+    /// no session starts at once. If the job's session has closed, the job is dropped.
     func enqueue(_ id: ReadID, as kind: ServiceQueue.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard owner(connection) != nil else { return shard.cancelRead(id) }
@@ -273,8 +273,11 @@ package final class FrontLoop {
         deliver()
     }
 
-    /// Passes the waiting messages to the broker, because a request must see all messages that this node has received.
-    /// The caller runs the effects only after its requests, because a reply can submit further requests.
+    /// Passes the messages in the mailbox to the broker, because a request must see all messages that this node has
+    /// received.
+    ///
+    /// The caller must submit its requests before it performs the resulting effects. An effect can send a reply that
+    /// triggers further requests, and those would overtake the caller's.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
@@ -575,7 +578,8 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // Emptying the mailbox turns the wakeups on again.
+            // Messages now have receivers on this loop, so stop polling. Wake the loop to empty its mailbox: new
+            // messages cause wakeups again only after the mailbox has been emptied.
             polling.stop()
             port.wake()
         }
@@ -624,8 +628,8 @@ package final class FrontLoop {
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
         // More work is already due. Run it after a pause, so that the loop polls its sockets first. An ordinary timer
-        // would not do, because it would fire before the poll. `scheduleWakeUp` starts a timer only for a time before
-        // `wakeUp.at`, so zero keeps it from starting one during the pause.
+        // would fire before the poll. Setting `wakeUp.at` to zero prevents such a timer, because `scheduleWakeUp`
+        // starts one only for a time before `wakeUp.at`.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -643,7 +647,8 @@ package final class FrontLoop {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         bodyCache = BodyCache()
-        // A read of a damaged range waits for the repair, which can take a long time.
+        // Keep slow reads from blocking the others. A read of a damaged part of the log waits for the repair, which can
+        // take a long time.
         logReads.releaseSlowJobs()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()

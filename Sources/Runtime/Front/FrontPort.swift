@@ -88,7 +88,8 @@ package struct FrontPort: Sendable {
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
     ///   - earlierBytes: the size of the replies that the HTTP request still holds from earlier calls.
-    ///   - isClientGone: when it returns true, and only reads remain, they are refused.
+    ///   - isClientGone: returns true after the client has disconnected. The remaining commands are then refused,
+    ///     provided that all of them are reads.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil

@@ -10,9 +10,9 @@ final class HTTPCall {
     private static let byteLimit = 16 << 20
     private static let tooLarge = Refusal.internal(
         "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
-    /// The assumed size of messages that are still being read from the log.
+    /// The assumed size of a reply whose messages are still being read from the log.
     private static let pendingPageBytes = 64 << 10
-    /// Why an abandoned call ends.
+    /// The reason for ending a call whose client has disconnected.
     static let clientIsGone = "the client has disconnected"
 
     private let commands: [Command]
@@ -74,7 +74,7 @@ final class HTTPCall {
         return bytes
     }
 
-    /// Whether the client has disconnected, and the remaining commands only read.
+    /// Whether the call can be dropped: the client has disconnected, and all remaining commands are reads.
     var isAbandoned: Bool { pendingWrites == 0 && isClientGone?() == true }
 
     /// Stores a reply. Returns whether all commands have been answered.
@@ -162,10 +162,11 @@ extension Reply {
     }
 }
 
-/// The requests of a call that wait for earlier changes to topics. Confined to its loop.
+/// The requests of an HTTP call that must wait for earlier changes to topics. Confined to its loop.
 ///
-/// They take their turn in the ``InputScheduler``, like those of a connection. With only a timer, the connections that
-/// wait there would use up the loop's budget for changes after every pause, and the call could wait forever.
+/// The loop allows only a limited amount of topic changes between two pauses. Connections compete for this budget in
+/// the ``InputScheduler``, so the call queues there too. If it only retried on a timer, the connections could use up
+/// the budget every time, and the call would wait forever.
 private final class PostponedCall: ScheduledInput {
     var usage = RecentUsage()
     private let connection: ConnectionID

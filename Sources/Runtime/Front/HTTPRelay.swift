@@ -26,7 +26,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var framing: RequestFraming
     private var context: ChannelHandlerContext?
     private var stream: HTTPStream?
-    /// Nil if the HTTP side has never started.
+    /// Keeps the permit of a closed connection until its request handlers finish. Nil if no handlers were started.
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
     /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
@@ -35,7 +35,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var isInputClosed = false
     private var requests = 0
     private var responses = 0
-    /// The bytes that were passed to the HTTP side since it last had no unanswered request.
+    /// The number of bytes passed to the HTTP handlers. It is reset whenever all requests have been answered.
     private var unansweredBytes = 0
     /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
     private var isPaused = false
@@ -43,7 +43,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var hasPendingRead = false
     /// Whether the relay is in the queue of the ``InputScheduler``.
     private var isScheduled = false
-    /// Whether all responses before the waiting upgrade or invalid request are written.
+    /// Whether the waiting upgrade or invalid request can be handled now, because all earlier responses are written.
     private var isDecisionDue = false
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
@@ -53,7 +53,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// thousands of requests could start at once: when a client closes the connection, all of its unread input arrives,
     /// whether or not the relay asked for it.
     private static let pipelineLimit = 16
-    /// A step ends after more than this many bytes. After a client has closed its side, megabytes can be buffered.
+    /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
+    /// megabytes of input can arrive at once when a client closes its side of the connection.
     private static let bytesAtOnce = TransientReceiveAllocator.most
 
     /// The approximate memory of the requests that are not answered yet, in bytes.
@@ -117,8 +118,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         // the connection instead.
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
-        // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
-        // Postponed requests count as earlier ones: `endTurn` stops after them.
+        // The client has closed its side, so an upgrade is no longer possible. Only answer the requests that have
+        // already arrived. If some of them are postponed, `endTurn` calls `stopAcceptingRequests` after they have run.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
@@ -283,7 +284,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.completeRead()
     }
 
-    /// Like ``completeRead()``, but for input that had to wait. Also starts the read that waited with it.
+    /// Calls ``completeRead()`` after postponed input was processed. If the HTTP handlers asked for more data in the
+    /// meantime, also starts that read.
     private func resumeReading() {
         completeRead()
         guard hasPendingRead, !isPaused, !isScheduled else { return }

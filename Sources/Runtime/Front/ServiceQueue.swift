@@ -1,15 +1,16 @@
 import Broker
 import DequeModule
 
-/// Limits how many jobs of one kind, such as reads of the log, a loop's sessions have in flight outside the loop.
+/// Limits how many jobs of one kind a loop has in flight. A job is work that runs outside the loop on behalf of a
+/// session, such as a read of the log.
 ///
 /// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
-/// any number of jobs. Further jobs wait here, where sessions take turns and the jobs of a closed session are dropped.
-/// The broker limits the number of jobs of each session.
+/// any number of jobs. Jobs over the limit wait in this queue, and the sessions take turns to start them. When a
+/// session closes, its waiting jobs are dropped. The broker limits the number of jobs of each session.
 struct ServiceQueue {
     /// The maximum number of log reads in flight.
     static let readLimit = 256
-    /// The maximum number of topic descriptions in flight, and also of presence lists.
+    /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
     static let lookupLimit = 32
 
     /// The kinds of jobs. A loop has one queue for each.
@@ -26,7 +27,7 @@ struct ServiceQueue {
     /// The jobs that count toward the limit, each with the value of `round` at its start.
     private var inFlight: [ReadID: Int] = [:]
     private var round = 0
-    /// The waiting jobs of each session. No queue is empty.
+    /// The waiting jobs of each session. A session without waiting jobs has no entry.
     private var waiting: [ConnectionID: Deque<Job>] = [:]
     /// The sessions that have waiting jobs, in the order of their turns. It may also contain closed sessions.
     private var turns = Deque<ConnectionID>()
@@ -59,7 +60,8 @@ struct ServiceQueue {
         return jobs.map { $0.id }
     }
 
-    /// Stops counting the jobs that were already in flight at the previous call, so that they cannot block all others.
+    /// Stops counting slow jobs toward the limit, so that they cannot block all other jobs. A job is slow if it was
+    /// already in flight when this method was last called.
     mutating func releaseSlowJobs() {
         let current = round
         inFlight = inFlight.filter { $0.value == current }

@@ -1,8 +1,9 @@
 import Broker
 
-/// Lets a loop's requests for the node's status share reports, so that the loop has only one report in flight.
+/// Lets several requests for the node's status share one report, so that a loop collects only one report at a time.
 ///
-/// A request that arrives meanwhile waits for the next report. So no answer is older than its request.
+/// A request that arrives while a report is being collected waits for the next report. The answer is therefore never
+/// older than the request.
 struct SharedReport {
     private var current: [ReadID] = []
     private var next: [ReadID] = []

@@ -138,7 +138,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
                 }
             }
             guard consumed > InputScheduler.cheapHTTPBytes else { return decide() }
-            // A large head can take milliseconds. The relay handles upgrades too, and it can wait for a turn.
+            // Checking a large request head can take milliseconds. If the loop has no time left, pass the request to
+            // the `HTTPRelay`, which also handles upgrades and can postpone them.
             if !loop.input.runIfTimeIsLeft(decide) { handToHTTP(input) }
         } catch {
             stopSniffing()

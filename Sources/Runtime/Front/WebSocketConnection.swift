@@ -46,7 +46,7 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // The client's pong may be waiting behind postponed input.
+        // Count postponed input as a sign of life too, because the client's pong may be queued behind it.
         unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
@@ -80,7 +80,8 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// A step ends after this many received or decompressed bytes. This bounds the step's time and memory.
+    /// The maximum number of bytes, received or decompressed, that one call of `decode` processes. This bounds the
+    /// call's time and memory.
     private static let bytesAtOnce = 16_384
     /// The maximum number of messages and control frames that are processed in one batch. A single socket read can
     /// contain more than 10,000 of them.

@@ -44,7 +44,8 @@ struct CentrifugoEndpoint: Sendable {
         }
     }
 
-    /// How many commands run together if they read messages. Their results must fit into one ``HTTPCall``.
+    /// The batch size for commands that read messages. It is small, because the results of a batch must fit into the
+    /// size limit of one ``HTTPCall``.
     private static let readsPerTurn = 8
 
     private static func readsMessages(_ command: Command) -> Bool {

@@ -78,8 +78,9 @@ final class AdmissionControl: Sendable {
         return true
     }
 
-    /// Counts an HTTP request from a trusted proxy as a connection of the client that the proxy reports. Otherwise, one
-    /// client could occupy all connections of the node with slow requests, and would not even have to stay connected.
+    /// Counts an HTTP request from a trusted proxy towards the connection limit of the client behind the proxy.
+    /// Otherwise, one client could occupy all connections of the node with slow requests. It could even disconnect from
+    /// the proxy while those requests run.
     ///
     /// - Returns: the address to pass to ``endRequest(of:)`` when the request has finished; nil if it is not counted.
     /// - Throws: a refusal if the client's address is at its limit.

@@ -13,15 +13,15 @@ package struct ConnectionMemory: Sendable {
 
 /// Chooses the connections that a node closes when it is short of memory.
 ///
-/// What counts is the total memory of a connection's user, plus the total memory of its address. So a client cannot
-/// hide by spreading its memory over many connections, many users or many addresses. The largest connections of a user
-/// are closed first.
+/// A connection is ranked by the total memory of its user plus the total memory of its address. A client therefore
+/// cannot hide by spreading its memory over many connections, many users or many addresses. The largest connections of
+/// a user are closed first.
 package enum EvictionOrder {
     /// A connection with at least this many bytes counts as large.
     private static let largeBytes = 64 << 10
 
-    /// Returns the indexes of the connections to close if the node uses `used` bytes, which is more than `limit`. The
-    /// aim is to get a tenth below the limit.
+    /// Returns the indexes of the connections to close when the node's memory use (`used`) exceeds `limit`. The aim is
+    /// to reduce the use to 90% of the limit.
     ///
     /// - Parameter isEmergency: see ``MemoryEmergency``.
     package static func choose(
@@ -30,8 +30,8 @@ package enum EvictionOrder {
         let excess = used - limit + limit / 10
         let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
         guard chosen.isEmpty, isEmergency else { return chosen }
-        // The connections seem to be innocent, but the node is about to run out of memory. An estimate may be far too
-        // low, so close large connections anyway.
+        // According to the estimates, the connections are not the cause of the shortage. But an estimate may be far too
+        // low, and the node is about to run out of memory, so close large connections anyway.
         let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
         return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
     }
@@ -49,8 +49,9 @@ package enum EvictionOrder {
         var owners: [QuotaOwner: Int] = [:]
         var addresses: [NetworkAddress?: Int] = [:]
         var scores: [(index: Int, score: Int)] = []
-        // Add up from the smallest connection to the largest. A connection's score is then the memory that its user and
-        // its address still have after their larger connections are closed.
+        // Compute running totals for each user and each address, from the smallest connection to the largest. A
+        // connection's score is the sum of its two totals. The score therefore leaves out larger connections, which are
+        // closed first.
         for index in connections.indices.sorted(by: { connections[$0].bytes < connections[$1].bytes }) {
             let connection = connections[index]
             let ofOwner = owners[connection.owner, default: 0] + connection.bytes
@@ -70,10 +71,11 @@ package enum EvictionOrder {
     }
 }
 
-/// Decides when a node is so short of memory that it closes connections which seem to be innocent.
+/// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
+/// cause of the shortage.
 ///
-/// The first emergency is an eighth above the limit. Each further one needs new growth. Otherwise, a node whose memory
-/// is full of topics would keep closing its clients, although that frees nothing.
+/// The first emergency occurs when the memory use exceeds the limit by an eighth. Another one occurs only after the use
+/// has grown again. Otherwise, a node whose memory is full of topics would keep closing connections in vain.
 package struct MemoryEmergency {
     private let limit: Int
     /// The lowest use of memory since the last emergency; 0 before the first.

@@ -28,8 +28,8 @@ extension FrontLoop {
     /// How long the loop closes connections before it serves its other clients.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
-    /// Estimates the memory of every connection and HTTP call of this loop. The node calls this only when it is short
-    /// of memory, and never on behalf of a client, so the work is not spread over several iterations of the loop.
+    /// Estimates the memory of every connection and HTTP call of this loop, in a single pass. Blocking the loop for
+    /// that long is acceptable, because this runs only when the node is short of memory, and no request calls it.
     func evictionCandidates() -> [EvictionCandidate] {
         var candidates: [EvictionCandidate] = []
         for case .client(let client)? in owners {
@@ -91,8 +91,8 @@ extension FrontLoop {
         closed(connection)
     }
 
-    /// Tells the client why, if its socket has room, and closes the socket at once. An orderly close would keep the
-    /// unsent output in memory for seconds.
+    /// Closes a client's socket at once. The client is told the reason only if the socket has room for it. An orderly
+    /// close would keep the unsent output in memory for seconds.
     private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
         client.discardPostponedWork()

@@ -42,7 +42,8 @@ struct MemoryGuard: Sendable {
                 let isEmergency = emergency.isReached(at: used)
                 let hasEvicted = used > limit ? await evict(used: used, isEmergency: isEmergency) : false
                 if !hasEvicted { ledger.setShortOfMemory(used > limit) }
-                // A check that finds nothing to close would be repeated for ever. Let it use a tenth of the time.
+                // If nothing was closed, this expensive check may repeat indefinitely. Sleep long enough that the
+                // checks take at most a tenth of the time.
                 if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
                 if used > limit, !hasEvicted, start >= nextWarning {
                     nextWarning = start + Self.warningInterval
@@ -54,7 +55,7 @@ struct MemoryGuard: Sendable {
                         metadata: ["used": "\(used)", "limit": "\(limit)"])
                 }
             }
-            // A cancellation ends the sleep early, and then the loop.
+            // If the task is cancelled, the sleep ends early and the `while` loop exits.
             try? await Task.sleep(for: pause)
         }
     }

@@ -10,8 +10,8 @@ import NIOCore
 /// once per subscription. The backlog therefore keeps the messages unencoded. All deliveries of one message then share
 /// one payload.
 ///
-/// The backlog holds at most that one batch, plus replies and presence events, which have their own limits, and notices
-/// about subscriptions, up to ``entryLimit``.
+/// The backlog's size is bounded. It holds at most one batch of deliveries. Replies and presence events have their own
+/// limits, and ``entryLimit`` limits the notices about subscriptions.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20

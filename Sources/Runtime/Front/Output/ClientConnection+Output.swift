@@ -70,7 +70,8 @@ extension ClientConnection {
         loop.stopDirectSend(connection)
         _ = outbound.takeAll()
         guard stage != .closed else { return }
-        // A client may send requests and close its socket without waiting. Those requests must still run.
+        // Keep the session open while it has postponed requests. A client may send requests and close its socket
+        // without waiting, and those requests must still run.
         if !hasPostponedWork { stage = .closing }
         loop.eventLoop.assumeIsolated().execute { self.closeNow() }
     }

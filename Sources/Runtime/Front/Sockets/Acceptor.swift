@@ -6,8 +6,8 @@ import NIOSSL
 /// Accepts the connections of a listening socket, and passes them to the event loops in rotation. Confined to the loop
 /// of the listening socket.
 ///
-/// A NIO channel owns the listening socket, but does not accept, because it would create a channel for each connection.
-/// The acceptor is a handler of that channel only to learn when the channel closes.
+/// A NIO channel owns the listening socket. That channel must not accept connections itself, because NIO would create a
+/// new channel for each of them. The acceptor is a handler of the listening channel only to learn when it closes.
 final class Acceptor: PolledSocket, ChannelOutboundHandler {
     typealias OutboundIn = Never
 
@@ -22,7 +22,7 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
     private let fronts: [FrontPort]
     private let service: ListenerService
     private var nextFront = 0
-    /// Ends the current pause. See ``shortagePause``.
+    /// The timer that resumes accepting after ``shortagePause``.
     private var pauseTimer: Scheduled<Void>?
 
     init(
@@ -58,8 +58,8 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
         }
     }
 
-    /// The poller reports the listening socket again while connections are waiting. During a shortage, that would keep
-    /// the loop busy, so the acceptor pauses.
+    /// Pauses accepting if the system is out of descriptors or memory. Otherwise the loop would spin, because the
+    /// poller keeps reporting the listening socket as long as connections are waiting.
     private func acceptFailed(with code: CInt) {
         guard code == EMFILE || code == ENFILE || code == ENOBUFS || code == ENOMEM else { return }
         poller.setReading(false, of: descriptor)

@@ -1,12 +1,14 @@
 import DequeModule
 import Model
 
-/// Decides which of the connections with waiting input goes next.
+/// Decides which connection may process its postponed input next.
 ///
-/// Connections of similar cost form a class, and take turns within it. All classes get the same share of the time. So a
-/// cheap request does not wait for thousands of costly ones, and costly ones still make progress.
+/// Connections are grouped into classes by their expected processing time (their cost). The connections of a class take
+/// turns, and all classes get the same share of the time. So a cheap request does not wait for thousands of costly
+/// ones, and costly ones still make progress.
 package struct InputQueue<Connection> {
-    /// The cost limit of the first class. Each further class has twice the limit, and the last one has none.
+    /// The cost limit of the cheapest class. The limit doubles from each class to the next. The last class has no
+    /// limit.
     private static var lowestCost: Duration { .microseconds(64) }
     private static var classCount: Int { 16 }
 
@@ -18,7 +20,7 @@ package struct InputQueue<Connection> {
     private var classes = Array(repeating: CostClass(), count: classCount)
     /// The class of the connection that ``next()`` returned last.
     private var current = 0
-    /// The time that the current class had used before its latest turn. No class with connections has used less.
+    /// The lowest `timeUsed` among the non-empty classes, as of the last call of ``next()``.
     private var baseline = Duration.zero
 
     package init() {}
@@ -28,7 +30,7 @@ package struct InputQueue<Connection> {
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
-        // A class cannot save up time while it is empty.
+        // Raise an empty class to the baseline. Otherwise it could save up time while idle, and then starve the others.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
         classes[index].waiting.append(connection)
     }

@@ -25,7 +25,8 @@ final class InputScheduler {
     private static let immediateLimit = TimeAmount.milliseconds(20)
     /// How long the waiting connections may run between two pauses.
     private static let roundLimit = Duration.milliseconds(10)
-    /// The assumed cost of a waiting byte. It ranks connections that have not used any time yet.
+    /// The assumed processing time per byte of postponed input. It gives a cost even to connections that have not had a
+    /// turn yet.
     private static let costPerByte = Duration.microseconds(1)
 
     private let eventLoop: any EventLoop
@@ -43,8 +44,9 @@ final class InputScheduler {
 
     /// Runs `work` and returns its result, or returns nil if this iteration of the loop has no time left.
     ///
-    /// Every read from a socket comes here, so this method uses the coarse clock. Most calls measure no time, and a few
-    /// measure a whole tick. The sum is accurate enough.
+    /// This method runs for every socket read, so it measures `work` with the cheap, coarse clock. That clock advances
+    /// only every few milliseconds: most calls measure zero, and a few measure a whole clock tick. The errors cancel
+    /// out well enough in the sum.
     @inline(__always)
     func runImmediately(_ work: () -> Int) -> Int? {
         guard immediateTime < Self.immediateLimit.nanoseconds else { return nil }
@@ -65,7 +67,7 @@ final class InputScheduler {
     }
 
     private func countImmediate(_ time: Int64) {
-        // NIO runs its tasks when it has served all ready sockets.
+        // Reset the time at the end of this iteration. NIO runs submitted tasks after it has served all ready sockets.
         if immediateTime == 0 { eventLoop.assumeIsolated().execute { self.immediateTime = 0 } }
         immediateTime += time
     }

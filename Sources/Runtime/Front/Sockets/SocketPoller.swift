@@ -13,13 +13,16 @@ protocol PolledSocket: AnyObject {
     func readInput(hasHungUp: Bool)
 }
 
-/// Watches the sockets of a loop that have no NIO channel. Confined to its loop, and closed when that loop shuts down.
+/// Watches those sockets of a loop that have no NIO channel. Confined to its loop, and closed when that loop shuts
+/// down.
 ///
-/// The sockets are in an epoll instance of their own, which is readable whenever one of them is. NIO watches that
-/// instance through a pipe channel. But NIO reads from every readable descriptor, and an epoll instance cannot be read.
-/// So once NIO has registered the descriptor, the poller replaces the file behind it with an event counter that can
-/// always be read. The registration still refers to the epoll instance (epoll(7), question 6). NIO therefore calls
-/// `channelRead` exactly when a socket is ready.
+/// The poller adds the sockets to its own epoll instance, which is readable whenever one of the sockets is. NIO watches
+/// the descriptor of that instance through a pipe channel.
+///
+/// NIO reads from every readable descriptor, but an epoll instance cannot be read. So after NIO has registered the
+/// descriptor, the poller uses `dup2` to point it at an eventfd, which can always be read. NIO's registration still
+/// refers to the epoll instance (epoll(7), question 6). NIO therefore calls `channelRead` exactly when a socket is
+/// ready.
 final class SocketPoller: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundIn = Never
@@ -42,7 +45,7 @@ final class SocketPoller: ChannelDuplexHandler {
         epoll = try checked(epoll_create1(CInt(EPOLL_CLOEXEC)), "epoll_create1")
         let counter = try checked(eventfd(0, CInt(EFD_CLOEXEC | EFD_NONBLOCK | EFD_SEMAPHORE)), "eventfd")
         defer { Glibc.close(counter) }
-        // Each read subtracts 1, so this value lasts forever.
+        // Each read subtracts 1 from the counter, so start with a value that never runs out.
         try checked(eventfd_write(counter, .max - 1), "eventfd_write")
         watched = try checked(fcntl(epoll, F_DUPFD_CLOEXEC, 0), "fcntl")
         let channel = try NIOPipeBootstrap(group: eventLoop)
