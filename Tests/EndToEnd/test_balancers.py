@@ -276,7 +276,8 @@ def test_users_can_do_only_what_their_roles_allow(proxy, nodes):
     assert (answer.status, answer.headers["Location"]) == (308, "https://roost.example/chat")
     plain.close()
     assert proxy.ask("GET", "/")[0] == 200
-    assert proxy.ask("GET", "/metrics")[0] == 404
+    for path in ("/metrics", "/metrics/", "//metrics", "/metrics//?a"):
+        assert proxy.ask("GET", path)[0] == 404, path
     assert proxy.ask("GET", "/api/v1/topics")[0] == 401
 
     ann, bob = (proxy.log_in(name)[1]["data"]["token"] for name in ("ann", "bob"))
