@@ -4,8 +4,8 @@ import WebSocket
 
 @Suite("Request framing")
 struct RequestFramingTests {
-    /// Reads a stream in parts of this size. Returns each request's target with the bytes after its head, and the last
-    /// step.
+    /// Reads a stream in parts of this size. Returns each request's target with the bytes after its head (without
+    /// trailers), and the last step.
     private func read(_ stream: [UInt8], pieces: Int) -> (requests: [String], end: RequestFraming.Step) {
         var framing = RequestFraming(headLimit: 512)
         var held: [UInt8] = []
@@ -22,6 +22,7 @@ struct RequestFramingTests {
                     requests[requests.count - 1] += String(decoding: held.prefix(count), as: UTF8.self)
                 }
                 held.removeFirst(count)
+            case .trailers(let count): held.removeFirst(count)
             case .incomplete:
                 guard !rest.isEmpty else { return (requests, step) }
                 held += rest.prefix(pieces)
@@ -41,13 +42,13 @@ struct RequestFramingTests {
 
     @Test("finds all requests of a stream, whatever is in their bodies and however it is split into reads")
     func requests() {
-        let chunks = "3;name=\"v\"\r\nabc\r\n00b\r\nGET / HTTP/\r\n0\r\nTrailer: x\r\n\r\n"
+        let chunks = "3;name=\"v\"\r\nabc\r\n00b\r\nGET / HTTP/\r\n0\r\n"
         expect(
             "GET /a HTTP/1.1\r\nHost: x\r\n\r\nPOST /b HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc"
-                + "PUT /c HTTP/1.1\r\nTransfer-Encoding: Chunked\r\n\r\n" + chunks
+                + "PUT /c HTTP/1.1\r\nTransfer-Encoding: Chunked\r\n\r\n" + chunks + "A: x\r\nB: y\r\n\r\n"
                 + "POST /d HTTP/1.1\r\nContent-Length: 0\r\n"
                 + "\r\nGET /e HTTP/1.0\r\nConnection: Keep-Alive\r\n\r\nGET /f HTTP/1.1\r\n\r\n",
-            ["/a ", "/b abc", "/c " + chunks, "/d ", "/e ", "/f "], .incomplete)
+            ["/a ", "/b abc", "/c \(chunks)\r\n", "/d ", "/e ", "/f "], .incomplete)
     }
 
     @Test("ends after the last request that the connection may carry")
@@ -64,6 +65,7 @@ struct RequestFramingTests {
             "Content-Length: 1, 1",
             "Content-Length: +1", "Content-Length: ", "Content-Length: 1e1", "Content-Length: 99999999999999999999",
             "Transfer-Encoding: identity", "Transfer-Encoding: chunked, chunked", "Transfer-Encoding: xchunked",
+            "Transfer-Encoding: chunked,", "Transfer-Encoding: , chunked",
         ] {
             expect("POST /a HTTP/1.1\r\n\(fields)\r\n\r\n1\r\nx\r\n0\r\n\r\n", ["/a "], .unclear)
         }

@@ -202,6 +202,11 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             case .pass(let count):
                 mustSendContinue = false
                 ready += count
+            case .trailers(let count):
+                // No endpoint uses trailers, so drop them. The HTTP decoder would obey a trailer such as
+                // `Connection: close`, and reject the next request.
+                guard passEarlierRequests(&ready) else { return }
+                held.moveReaderIndex(forwardBy: count)
             case .head(let head, let count):
                 if let request = negotiator?.upgradeRequest(head) {
                     guard passEarlierRequests(&ready) else { return }
@@ -211,9 +216,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 } else if let problem = framing.problem {
                     passToHTTP(ready)
                     return refuse(problem)
-                } else if let bytes = head.bytesWithoutUpgrade {
-                    // The request has an `Upgrade` header, but is served as normal HTTP. Remove the header. Otherwise
-                    // the HTTP decoder would treat everything after this request as another protocol.
+                } else if let bytes = head.bytesWithoutIgnoredFields {
+                    // The HTTP decoder must not see these headers. After `Upgrade`, it would treat all further bytes as
+                    // another protocol. After `Proxy-Connection: close`, it would reject the next request.
                     guard passEarlierRequests(&ready) else { return }
                     held.moveReaderIndex(forwardBy: count)
                     countRequest(head)
@@ -226,8 +231,10 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 passToHTTP(ready)
                 return sendContinue()
             case .unclear:
-                guard let problem = framing.problem else { return passToHTTP(held.readableBytes) }
                 passToHTTP(ready)
+                // If the head was valid, the error is in a chunked body. End the input here, so that the HTTP side sees
+                // an incomplete body. Its decoder must not get the rest, because it might find requests in it.
+                guard let problem = framing.problem else { return stopAcceptingRequests() }
                 return refuse(problem)
             case .finished:
                 passToHTTP(ready)
@@ -250,8 +257,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         mustSendContinue = head.expectsContinue && framing.isInsideRequest
     }
 
-    /// Passes on the `count` bytes that precede a request head, and sets `count` to 0. Returns false if the HTTP side
-    /// has rejected these bytes and closed the connection. The head is then no longer in `held`.
+    /// Passes on the `count` bytes that precede a request head or trailers, and sets `count` to 0. Returns false if the
+    /// HTTP side has rejected these bytes and closed the connection. `held` is then empty.
     private func passEarlierRequests(_ count: inout Int) -> Bool {
         passToHTTP(exchange(&count, with: 0))
         guard case .relaying = stage else { return false }
@@ -423,6 +430,9 @@ extension HTTPRelay: ScheduledInput {
 extension HTTPRelay: HTTPStreamCarrier {
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.ioOnClosedChannel) ?? () }
+        // If a body turns out to be invalid after its request was answered, the HTTP side writes a second response.
+        // Drop it, because a proxy would deliver it to the client of the next request.
+        guard responses < requests else { return promise?.fail(ChannelError.outputClosed) ?? () }
         context.write(data, promise: promise)
     }
 

@@ -57,7 +57,7 @@ struct UpgradeNegotiator {
     ///
     /// - Parameter keepsAlive: whether the connection may stay open after a refusal.
     func decide(_ request: UpgradeRequest, keepsAlive: Bool) -> Decision {
-        let closing = !keepsAlive || !request.head.isPersistent
+        let closing = !keepsAlive || !request.head.allowsReuseAfterRefusal
         switch request.endpoint {
         case .webSocket(let endpoint): return decide(request.head, endpoint, closing: closing)
         case .stream(let open): return decide(request.head, open, closing: closing)
@@ -71,9 +71,6 @@ struct UpgradeNegotiator {
         let acceptance: Handshake.Acceptance
         switch Handshake.accept(head, subprotocols: endpoint.subprotocols, compresses: loop.settings.compresses) {
         case .failure(let refusal):
-            // Close the connection if the upgrade request has a body. Implementations disagree on where that body ends,
-            // so the next request cannot be read safely.
-            let closing = closing || refusal == .bodyUnexpected
             loop.counters.refused[.handshake] += 1
             return .refuse(response: refusal.response(closing: closing), closing: closing)
         case .success(let accepted): acceptance = accepted
@@ -222,6 +219,12 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
+    /// Whether the connection can carry another request after this upgrade is refused.
+    ///
+    /// Nobody reads the body of an upgrade, so the body would be mistaken for the next request. The method matters too:
+    /// every refusal has a body, but a proxy expects none after `HEAD`, and would mistake it for the next response.
+    fileprivate var allowsReuseAfterRefusal: Bool { isPersistent && method == "GET" && !announcesBody }
+
     /// The origin of the page that sent the request.
     ///
     /// Another website can request an event stream through an `<img>` element, and the browser then sends no `Origin`

@@ -30,10 +30,21 @@ struct ChunkFraming {
     /// Whether the body contained an unexpected byte.
     var isInvalid: Bool { if case .invalid = state { true } else { false } }
 
-    /// Reads bytes up to the end of the body, or up to an invalid byte. Returns the number of bytes read.
+    /// Whether the next byte belongs to a trailer, which is a header line after the last chunk.
+    func isTrailer(_ byte: UInt8) -> Bool {
+        switch state {
+        case .lineStart: byte != 0x0D
+        case .line, .lineFeed: true
+        default: false
+        }
+    }
+
+    /// Reads bytes up to the end of the body, or up to an invalid byte. Also stops where the trailers start or end.
+    /// Returns the number of bytes read.
     mutating func advance(_ bytes: UnsafeRawBufferPointer) -> Int {
+        let readsTrailers = bytes.first.map { isTrailer($0) }
         var position = 0
-        while position < bytes.count, !isAtEnd {
+        while position < bytes.count, !isAtEnd, isTrailer(bytes[position]) == readsTrailers {
             if case .data = state {
                 let count = min(remaining, UInt64(bytes.count - position))
                 position += Int(count)

@@ -48,9 +48,10 @@ package struct HeaderFields: Equatable, Sendable {
         return false
     }
 
-    /// Returns the lines of all headers except those with this name. Each line ends with CRLF.
-    func lines(without name: StaticString) -> String {
-        fields.filter { !matches($0.name, name) }.map { "\(text($0.name)): \(text($0.value))\r\n" }.joined()
+    /// Returns the lines of all headers except those with these names. Each line ends with CRLF.
+    func lines(without names: [StaticString]) -> String {
+        let kept = fields.filter { field in !names.contains { matches(field.name, $0) } }
+        return kept.map { "\(text($0.name)): \(text($0.value))\r\n" }.joined()
     }
 
     private func items(of field: Field) -> [Range<Int>] {

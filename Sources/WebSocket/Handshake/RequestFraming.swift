@@ -10,6 +10,8 @@ package struct RequestFraming: Sendable {
         case head(RequestHead, count: Int)
         /// The number of bytes that belong to a body, or to an empty line between two requests.
         case pass(Int)
+        /// The number of bytes that belong to trailers: the header lines after the last chunk of a body.
+        case trailers(Int)
         /// More bytes are needed.
         case incomplete
         /// The final request on this connection has ended. The connection must not be reused (RFC 9112 §9.3).
@@ -59,9 +61,11 @@ package struct RequestFraming: Sendable {
             return .pass(count)
         case .chunks(var framing):
             guard !bytes.isEmpty else { return .incomplete }
+            let isTrailer = framing.isTrailer(bytes[0])
             let count = framing.advance(bytes)
             state = framing.isAtEnd ? .head : framing.isInvalid ? .unclear : .chunks(framing)
-            return count > 0 ? .pass(count) : .unclear
+            guard count > 0 else { return .unclear }
+            return isTrailer ? .trailers(count) : .pass(count)
         }
     }
 
@@ -104,7 +108,9 @@ package struct RequestFraming: Sendable {
             guard lengths.isEmpty else { throw .lengthInvalid }
             let names = head.fields.list("Transfer-Encoding")
             guard names.allSatisfy({ isEqualIgnoringCase($0, "chunked") }) else { throw .codingUnknown }
-            guard head.version == "HTTP/1.1", codings.count == 1, names.count == 1 else { throw .codingInvalid }
+            guard head.version == "HTTP/1.1", codings.count == 1, isEqualIgnoringCase(codings[0], "chunked") else {
+                throw .codingInvalid
+            }
             return .chunks(ChunkFraming())
         }
         guard let length = lengths.first else { return .head }

@@ -70,9 +70,10 @@ package struct RequestHead: Equatable, Sendable {
             ? !fields.list("Connection", contains: "close") : fields.list("Connection", contains: "keep-alive")
     }
 
-    /// Whether the request has a body (RFC 9112 §6).
+    /// Whether the request may have a body (RFC 9112 §6). An invalid or repeated `Content-Length` counts as a body.
     package var announcesBody: Bool {
-        !fields.all("Transfer-Encoding").isEmpty || fields.all("Content-Length").contains { $0 != "0" }
+        if fields.count(of: "Transfer-Encoding") > 0 { return true }
+        return fields.count(of: "Content-Length") > 0 && fields.only("Content-Length") != "0"
     }
 
     /// Whether the client waits for `100 Continue` before it sends the body (RFC 9110 §10.1.1).
@@ -80,11 +81,13 @@ package struct RequestHead: Equatable, Sendable {
         version == "HTTP/1.1" && fields.list("Expect", contains: "100-continue")
     }
 
-    /// The bytes of the head with all `Upgrade` headers removed; `nil` if there is no such header. A server may ignore
-    /// these headers (RFC 9110 §7.8).
-    package var bytesWithoutUpgrade: [UInt8]? {
-        guard fields["Upgrade"] != nil else { return nil }
-        return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: "Upgrade"))\r\n".utf8)
+    /// Headers that a server may ignore (RFC 9110 §7.8, RFC 9112 §C.2.2).
+    private static let ignoredFields: [StaticString] = ["Upgrade", "Proxy-Connection"]
+
+    /// The bytes of the head without `Upgrade` and `Proxy-Connection` headers; `nil` if there is no such header.
+    package var bytesWithoutIgnoredFields: [UInt8]? {
+        guard Self.ignoredFields.contains(where: { fields.count(of: $0) > 0 }) else { return nil }
+        return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: Self.ignoredFields))\r\n".utf8)
     }
 
     /// The path as it was sent, without the query.
