@@ -79,13 +79,16 @@ package struct Selector: Hashable {
             case .anyEvent(let names): events = try Self.events(names, after: events)
             case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
+                // The refusal is sent once for each topic of the command, so it quotes only the start of the key. Count
+                // code points, because one `Character` can have any number of them.
+                var subject: String { "the filter on \"\(String(key.unicodeScalars.prefix(64)))\"" }
                 do throws(JSONError) {
                     let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
                     fields.append(Field(key: Array(key.utf8), value: ExpectedJSON(value)))
                 } catch .tooDeep(_, let depth) {
-                    throw .invalidMessage("the filter on \"\(key)\" is nested too deeply; at most \(depth) levels work")
+                    throw .invalidMessage("\(subject) is nested too deeply; at most \(depth) levels work")
                 } catch {
-                    throw .invalidMessage("the filter on \"\(key)\" is not valid JSON: \(error.description)")
+                    throw .invalidMessage("\(subject) is not valid JSON: \(error.description)")
                 }
             }
         }

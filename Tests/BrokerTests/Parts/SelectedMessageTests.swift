@@ -32,4 +32,15 @@ struct SelectedMessageTests {
         let results = try ["update", "delete"].map { selected.passes([try selector(last: 1, event: $0)]) }
         #expect(results == [true, false])
     }
+
+    @Test("quotes only the start of a key in a refusal", arguments: ["k", "\u{301}"], ["[[[[[[[[[]]]]]]]]]", "{"])
+    func longKey(character: String, value: String) {
+        let condition = Command.Condition.field(String(repeating: character, count: 10_000), equals: Array(value.utf8))
+        do throws(Refusal) {
+            _ = try Broker.Selector([condition], limit: 65_536)
+            Issue.record("the condition was accepted")
+        } catch {
+            #expect(error.sentence.hasPrefix("the filter on") && error.sentence.utf8.count < 300)
+        }
+    }
 }
