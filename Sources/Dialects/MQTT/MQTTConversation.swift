@@ -19,6 +19,9 @@ package final class MQTTConversation: Dialect {
     /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
     /// far more packets.
     private static let packetsPerTurn = 16_384
+    /// How many topic filters of SUBSCRIBE and UNSUBSCRIBE packets are still handled when the connection closes. The
+    /// broker gets them all at once, and one packet can have a thousand.
+    private static let filtersAtClose = 2_048
     private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
     private let context: ConversationContext
@@ -139,10 +142,15 @@ package final class MQTTConversation: Dialect {
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // This is the last chance to handle packets. Any packets after the first `packetsPerTurn` are dropped. That
-            // is allowed, because the node has not acknowledged them.
+            // This is the last chance to handle packets. Packets beyond `packetsPerTurn` are dropped, and so are filters
+            // beyond `filtersAtClose`. That is allowed, because the node has not acknowledged them.
+            var filterCount = 0
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }
+                let earlierFilters = filterCount
+                if case .subscribe(_, let wanted) = packet { filterCount += wanted.count }
+                if case .unsubscribe(_, let filters) = packet { filterCount += filters.count }
+                if filterCount > earlierFilters, filterCount > Self.filtersAtClose { continue }
                 try receive(packet, &turn)
             }
         } catch {

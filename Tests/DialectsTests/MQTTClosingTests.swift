@@ -1,0 +1,31 @@
+import Broker
+import Dialects
+import Model
+import Testing
+
+@Suite("An MQTT connection that closes with unanswered packets")
+struct MQTTClosingTests {
+    /// A connected MQTT 3.1.1 client.
+    private func connected() -> MQTTConversation {
+        let conversation = MQTTConversation(ConversationContext(node: "a", cluster: "c") { time.wall })
+        let principal = Principal(user: "ann", roles: [])
+        _ = conversation.steps(for: .opened(session: "s", principal, authenticateWithin: nil), on: nil)
+        _ = conversation.steps(forBinary: [0x10, 13, 0, 4, 0x4D, 0x51, 0x54, 0x54, 4, 2, 0, 0, 0, 1, 0x70])
+        let consumer = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
+        _ = conversation.steps(for: .consumer(.opened(consumer)), to: RequestReference(id: nil, method: "connect"))
+        return conversation
+    }
+
+    @Test("passes a limited number of filters to the broker", arguments: [(3, 60), (1_000, 2_040)])
+    func filters(packetCount: Int, expected: Int) {
+        let filters: [UInt8] = Array(repeatElement([0, 1, UInt8(ascii: "#"), 0] as [UInt8], count: 30).joined())
+        let subscribe: [UInt8] = [0x82, UInt8(2 + filters.count), 0, 1] + filters
+        let conversation = connected()
+        // The first packet is handled at once. The others wait for its answer.
+        _ = conversation.steps(forBinary: Array(repeatElement(subscribe, count: packetCount).joined()))
+        let subscriptions = conversation.finalRequests().filter {
+            if case .subscribe = $0.command { true } else { false }
+        }
+        #expect(subscriptions.count == expected)
+    }
+}
