@@ -258,4 +258,21 @@ struct GraphQLTranscriptTests {
         #expect(
             bench.notify(.gap(name("chat"), Gap(partition: partition, from: 2, to: 5, reason: .overrun)), branch) == [])
     }
+
+    @Test("merges the repeated fields of a subscription once, and not for every object")
+    func repeatedFields() {
+        let bench = GraphQLBench().initialised()
+        let fields = String(repeating: "user ", count: 90) + "... { node } since @skip(if: true)"
+        let query = #"subscription { presence(topic: \"chat\") { members { \#(fields) } } }"#
+        _ = bench.send(#"{"id":"w","type":"subscribe","payload":{"query":"\#(query)"}}"#)
+        _ = bench.answer(.subscribed(filter("chat"), cursors: [], recovered: true, missed: 0))
+        // Visiting every repetition for every member would exceed the limit of 100,000 visited fields.
+        let entry = PresenceEntry(user: "bob", since: time.wall)
+        let members = (0..<2_000).map { PresenceList.Member(node: "n", connection: "s\($0)", entry: entry) }
+        let said = bench.answer(.presence(name("chat"), PresenceList(members: members, count: members.count)))
+        let expected = repeatElement(#"{"user":"bob","node":"n"}"#, count: members.count).joined(separator: ",")
+        let isComplete =
+            said == [#"{"id":"w","type":"next","payload":{"data":{"presence":{"members":[\#(expected)]}}}}"#]
+        #expect(isComplete)
+    }
 }

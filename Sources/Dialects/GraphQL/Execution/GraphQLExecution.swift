@@ -62,8 +62,7 @@ struct GraphQLExecution: Sendable {
         (errors, missing, missingPaths, bytes, visits, excess) = ([], [], [], 0, 0, nil)
         var data = Node.null
         do throws(NullPropagation) {
-            data = try select(
-                [plan.operation.selections], from: root, GraphQLSchema.root(of: plan.operation.kind), at: [])
+            data = try select([plan.selections], from: root, GraphQLSchema.root(of: plan.operation.kind), at: [])
         } catch {
             data = .null
         }

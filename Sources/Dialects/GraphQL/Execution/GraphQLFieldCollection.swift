@@ -30,6 +30,19 @@ struct GraphQLFieldCollection {
         return groups
     }
 
+    /// Returns equivalent selections without fragments, directives and repeated fields, at every level.
+    func simplified(_ sets: [[GraphQLDocument.Selection]], on typeName: String) -> [GraphQLDocument.Selection] {
+        guard let type = RoostSchema.schema[typeName] else { return [] }
+        return groups(of: sets, on: typeName).map { group in
+            let first = group.first
+            let inner = RoostSchema.field(first.name, of: type).map { simplified(group.selections, on: $0.type.name) }
+            return .field(
+                GraphQLDocument.Field(
+                    alias: first.alias, name: first.name, arguments: first.arguments, directives: [],
+                    selections: inner ?? [], location: first.location))
+        }
+    }
+
     private func collect(
         _ selections: [GraphQLDocument.Selection], _ type: String, _ groups: inout [Group],
         _ indexes: inout [String: Int], _ spread: inout Set<String>, _ visits: inout Int

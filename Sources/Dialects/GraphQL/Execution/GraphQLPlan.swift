@@ -43,6 +43,9 @@ struct GraphQLRequest: Sendable {
 /// A parsed and validated request that is within the limits and ready to execute.
 struct GraphQLPlan: Sendable {
     let operation: GraphQLDocument.Operation
+    /// The selections to execute. A subscription executes them for every event, so its selections are simplified here,
+    /// once.
+    let selections: [GraphQLDocument.Selection]
     let collection: GraphQLFieldCollection
     let limits: GraphQLLimits
     /// A key made of the document, the operation name and the variables. Plans with the same key produce the same
@@ -53,6 +56,12 @@ struct GraphQLPlan: Sendable {
     /// The estimate is the size of the syntax tree plus the size of the request text. If the arguments are larger than
     /// the text once their variables are expanded, their size is used instead of the text's.
     let size: Int
+
+    private static func fieldCount(of selections: [GraphQLDocument.Selection]) -> Int {
+        var count = 0
+        for case .field(let field) in selections { count += 1 + fieldCount(of: field.selections) }
+        return count
+    }
 
     /// The approximate size of one token in the syntax tree.
     private static let tokenBytes = 64
@@ -87,11 +96,17 @@ struct GraphQLPlan: Sendable {
         } catch {
             throw Rejection(errors: [error])
         }
+        selections =
+            operation.kind == .subscription
+            ? collection.simplified([operation.selections], on: GraphQLSchema.root(of: .subscription))
+            : operation.selections
         self.limits = limits
         key =
             Array("\(request.operationName ?? "")\0\(request.query)\0".utf8)
             + (request.variables.map { Array($0.bytes) } ?? [])
-        size = max(key.count, budget.usedBytes) + document.tokenCount * Self.tokenBytes
+        // Simplifying expands the fragments, so the selections can be much larger than the document.
+        let expandedTokens = operation.kind == .subscription ? 2 * Self.fieldCount(of: selections) : 0
+        size = max(key.count, budget.usedBytes) + (document.tokenCount + expandedTokens) * Self.tokenBytes
     }
 
     private static func operation(
