@@ -22,6 +22,8 @@ package struct ExpectedJSON: Hashable, Sendable {
 package struct JSONMembers: Sendable {
     /// A member's value, and what has been computed from it so far.
     private struct Member {
+        /// The range of the key in `keys`.
+        let key: Range<Int>
         let value: JSONView
         var punctuationCount: Int?
         /// The normalized value. It is empty if the value is nested too deeply. A real normalized value is never empty,
@@ -29,8 +31,12 @@ package struct JSONMembers: Sendable {
         var canonicalForm: [UInt8]?
     }
 
-    private let positions: [ArraySlice<UInt8>: Int]
-    private var members: [Member]
+    /// The unescaped keys, one after another. They share one array, because an object can have 100,000 keys.
+    private var keys: [UInt8] = []
+    /// Maps the hash of a key to its index in `members`. If two keys have the same hash, the second one is stored under
+    /// the next free number.
+    private var positions: [Int: Int] = [:]
+    private var members: [Member] = []
     /// How many values have been normalized.
     package private(set) var normalizedCount = 0
 
@@ -40,15 +46,41 @@ package struct JSONMembers: Sendable {
 
     /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.
     package init(of view: JSONView) {
-        let found = view.rawMembers()
-        positions = Dictionary(zip(found.lazy.map { $0.key }, found.indices)) { first, _ in first }
-        members = found.map { Member(value: $0.value) }
+        guard view.kind == .object else { return }
+        var key: [UInt8] = []
+        view.walk { walker in
+            walker.enter()
+            while let member = walker.nextMember() {
+                key.removeAll(keepingCapacity: true)
+                view.appendUnescaped(member.key, to: &key)
+                let (hash, index) = find(key)
+                guard index == nil else { continue }
+                positions[hash] = members.count
+                members.append(Member(key: keys.count..<keys.count + key.count, value: view.part(member.value)))
+                keys += key
+            }
+        }
+    }
+
+    /// How many members are stored.
+    package var count: Int { members.count }
+
+    /// Returns the number under which a key belongs in `positions`, and the key's index in `members` if it has one.
+    private func find(_ key: [UInt8]) -> (hash: Int, index: Int?) {
+        var hasher = Hasher()
+        key.withUnsafeBytes { hasher.combine(bytes: $0) }
+        var hash = hasher.finalize()
+        while let index = positions[hash] {
+            if keys[members[index].key].elementsEqual(key) { return (hash, index) }
+            hash &+= 1
+        }
+        return (hash, nil)
     }
 
     /// Whether the value under a key equals `expected`, as ``JSONView/structurallyEquals(_:)`` defines it. Keys are
     /// compared by code points. A value that is nested deeper than ``depthLimit`` equals nothing.
     package mutating func contains(_ key: [UInt8], equalTo expected: ExpectedJSON) -> Bool {
-        guard let index = positions[key[...]], members[index].value.kind == expected.kind else { return false }
+        guard let index = find(key).index, members[index].value.kind == expected.kind else { return false }
         if let known = members[index].canonicalForm { return known == expected.canonicalForm }
         let value = members[index].value
         let punctuationCount = members[index].punctuationCount ?? value.punctuationCount

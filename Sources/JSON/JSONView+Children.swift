@@ -70,8 +70,12 @@ extension JSONView {
             var found: [JSONView?] = names.map { _ in nil }
             walker.enter()
             while let member = walker.nextMember() {
+                // Decode an escaped key once, and not for each name.
+                let decoded = member.keyIsEscaped ? unescaped(member.key) : nil
                 for index in names.indices {
-                    let isNamed = names[index].withUTF8Buffer { matches(member, $0, in: walker.base) }
+                    let isNamed = names[index].withUTF8Buffer { name in
+                        decoded?.elementsEqual(name) ?? matches(member, name, in: walker.base)
+                    }
                     guard isNamed else { continue }
                     guard found[index] == nil else {
                         throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
@@ -116,7 +120,7 @@ extension JSONView {
         }
     }
 
-    private func part(_ item: JSONWalker.Item) -> JSONView {
+    func part(_ item: JSONWalker.Item) -> JSONView {
         JSONView(text: text, range: item.range, kind: item.kind)
     }
 

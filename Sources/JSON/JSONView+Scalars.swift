@@ -68,6 +68,12 @@ extension JSONView {
         guard isEscaped else { return text[content] }
         var result: [UInt8] = []
         result.reserveCapacity(content.count)
+        appendUnescaped(content, to: &result)
+        return result[...]
+    }
+
+    /// Like ``unescaped(_:)``, but appends to a buffer that the caller can reuse.
+    func appendUnescaped(_ content: Range<Int>, to result: inout [UInt8]) {
         var position = content.lowerBound
         while position < content.upperBound {
             let byte = text[position]
@@ -78,7 +84,6 @@ extension JSONView {
                 result.append(byte)
             }
         }
-        return result[...]
     }
 
     /// Decodes an escape sequence, and appends the character to `result`. `position` starts at the byte after the

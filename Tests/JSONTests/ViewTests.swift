@@ -143,4 +143,16 @@ struct ViewTests {
             #expect(members.normalizedCount == normalizedCount)
         }
     }
+
+    @Test("stores only the first value of a repeated key, however the key is written")
+    func repeatedKeys() throws {
+        let repeats = String(repeating: #""\u000a":2,"#, count: 1_000)
+        var members = JSONMembers(of: try json(#"{"\n":1,\#(repeats)"":2}"#))
+        #expect(members.count == 2)
+        let (one, two) = (ExpectedJSON(try json("1")), ExpectedJSON(try json("2")))
+        let found = [("\n", one), ("\n", two), ("", two), ("n", one)].map {
+            members.contains(Array($0.utf8), equalTo: $1)
+        }
+        #expect(found == [true, false, true, false])
+    }
 }
