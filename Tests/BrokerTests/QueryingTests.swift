@@ -244,4 +244,19 @@ struct QueryingTests {
         #expect(bench.lines(client).last?.hasPrefix(continues ? "rows 0" : "refused QUERY_ERROR") == true)
         #expect(bench.queryCalls == [continues ? "resume 0" : "cancel 0"])
     }
+
+    @Test("parses one long statement of a connection at a time, and serves other connections meanwhile")
+    func longStatements() {
+        bench.create("orders")
+        let (client, other) = (bench.open(0), bench.open(1))
+        _ = bench.lines(client)
+        let columns = String(repeating: "a, ", count: 1_000)
+        for _ in 0..<3 { bench.send(query("SELECT \(columns) a FROM nowhere"), from: client) }
+        bench.send(query("SELECT a FROM orders"), from: other)
+        #expect(bench.lines(client).count == 1 && bench.queries.count == 1)
+        for _ in 0..<2 {
+            bench.wait(.milliseconds(7))
+            #expect(bench.lines(client).count == 1)
+        }
+    }
 }

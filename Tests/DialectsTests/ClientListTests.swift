@@ -56,4 +56,14 @@ struct ClientListTests {
         }
         #expect(subscribe.filters.map(\.text) == ["b", "a", "c"])
     }
+
+    @Test("has a limit on the total size of its questions at /ws")
+    func questions() {
+        let bench = GraphQLBench(path: "/ws", subprotocol: nil)
+        _ = bench.open()
+        let query = #"{"type":"query","data":{"question":"\#(String(repeating: "a", count: 30_000))"}}"#
+        let messages = repeatElement(query, count: 16).joined(separator: ",")
+        let started = bench.send(#"{"type":"batch","data":{"messages":[\#(messages)]}}"#)
+        #expect(started.count == 2 && bench.requests.count == 16)
+    }
 }

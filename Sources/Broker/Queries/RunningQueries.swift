@@ -9,6 +9,14 @@ package struct RunningQueries {
     /// The running queries that read each topic.
     private var readers: [TopicName: Set<QueryID>] = [:]
 
+    /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
+    private var pausedConnections: Set<ConnectionID> = []
+
+    /// The size of the longest statement that causes no pause, in bytes.
+    private static let shortStatementBytes = 2_048
+    /// The length of the pause for each byte of a statement. Parsing takes up to about a quarter of this time.
+    private static let pausePerByte: Duration = .microseconds(2)
+
     /// A waiting query.
     package typealias Waiting = (reference: RequestReference, query: Query)
 
@@ -47,11 +55,23 @@ package struct RunningQueries {
     /// Removes and returns the next query of a connection if it can run now.
     package mutating func next(for connection: ConnectionID) -> Waiting? {
         guard let client = clients[connection], client.running.count < settings.queriesPerConnection,
-            !client.waiting.isEmpty
+            !client.waiting.isEmpty, !pausedConnections.contains(connection)
         else { return nil }
         defer { forgetIdle(connection) }
         return clients[connection]!.waiting.removeFirst()
     }
+
+    /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
+    /// long statement takes tens of milliseconds, and a connection can have many of them waiting.
+    mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
+        // A statement above the limit is refused without being parsed.
+        let size = sql.utf8.count
+        guard size > Self.shortStatementBytes, size <= SQLStatement.limit else { return }
+        pausedConnections.insert(connection)
+        turn.schedule(.queuedQueries(connection), at: turn.now.monotonic + Self.pausePerByte * size)
+    }
+
+    mutating func endPause(of connection: ConnectionID) { pausedConnections.remove(connection) }
 
     package mutating func register(_ query: RunningQuery, as id: QueryID) {
         running[id] = query
@@ -110,6 +130,7 @@ package struct RunningQueries {
 
     /// Cancels the queries of a closed connection.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+        endPause(of: connection)
         guard !clients.isEmpty, let client = clients.removeValue(forKey: connection) else { return }
         for id in client.running {
             _ = remove(id)

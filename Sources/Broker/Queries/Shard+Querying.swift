@@ -16,11 +16,13 @@ extension Shard {
     private func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         while let next = queries.next(for: sessions[sessionIndex].connection) {
             runQuery(next.query, next.reference, sessionIndex, &turn)
+            queries.pause(sessions[sessionIndex].connection, afterParsing: next.query.sql, &turn)
         }
     }
 
-    /// Starts the queued queries of a connection after ``checkQueries(_:_:)`` has ended a running one.
+    /// Starts a connection's queued queries after a pause, or after ``checkQueries(_:_:)`` has ended a running one.
     func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
+        queries.endPause(of: connection)
         if let sessionIndex = sessions.index(of: connection) { runQueries(sessionIndex, &turn) }
     }
 

@@ -120,6 +120,7 @@ package final class SQLatteConversation: Dialect {
 
     private func batch(_ message: SQLatteMessage) throws(Refusal) -> [DialectStep] {
         var steps: [DialectStep] = []
+        var questionBytes = 0
         for item in try SQLatteRequests.batch(message.data) {
             var type = ""
             do throws(Refusal) {
@@ -129,6 +130,14 @@ package final class SQLatteConversation: Dialect {
                     }
                 guard inner.type != "batch" else {
                     throw .invalidMessage("a batch cannot contain another batch")
+                }
+                // Each question is parsed at once to see whether it is SQL, and parsing is slow.
+                if inner.type == "query", let question = inner.data["question"]?.stringBytes {
+                    questionBytes += question.count
+                    guard questionBytes <= SQLStatement.limit else {
+                        throw .invalidMessage(
+                            "the questions of a batch may have at most \(SQLStatement.limit) bytes in total")
+                    }
                 }
                 steps += try self.steps(for: inner)
             } catch {
