@@ -10,7 +10,7 @@ package struct NoOpMessages {
     package static let turnLimit = 256
 
     private var count = 0
-    /// The number of messages that still have to be charged to the rate limit. See ``takeCharges()``.
+    /// The number of messages that still have to be charged to the rate limit. See ``drainCharges()``.
     private var uncharged = 0
 
     package init() {}
@@ -49,7 +49,7 @@ package struct NoOpMessages {
 
     /// Returns how many messages the caller must charge to the rate limit, and resets that number. These messages
     /// caused no request, so the broker has not charged them itself.
-    package mutating func takeCharges() -> Int { exchange(&uncharged, with: 0) }
+    package mutating func drainCharges() -> Int { exchange(&uncharged, with: 0) }
 
     private mutating func note(_ request: Request) {
         switch request.command {

@@ -24,7 +24,7 @@ struct NoOpMessageTests {
             noOps.note(steps)
         }
         #expect(noOps.isTurnOver == endsTurn)
-        let charges = [noOps.takeCharges(), noOps.takeCharges()]
+        let charges = [noOps.drainCharges(), noOps.drainCharges()]
         #expect(charges == [isCharged ? NoOpMessages.turnLimit : 0, 0])
     }
 
@@ -32,7 +32,7 @@ struct NoOpMessageTests {
     func binary() {
         var noOps = NoOpMessages()
         for size in [0, 1, 100] { noOps.note([], forBinaryOf: size) }
-        let charges = noOps.takeCharges()
+        let charges = noOps.drainCharges()
         #expect(charges == 1)
     }
 }

@@ -66,7 +66,7 @@ extension Shard {
         }
         updateMembership(name, task.group, sessionIndex, &turn)
         if let page {
-            beginReading(from: page, task, sessionIndex, topic, &turn)
+            followTopic(from: page, task, sessionIndex, topic, &turn)
             continueReading(from: page, sessionIndex, topic, &turn)
         } else if sessions[sessionIndex].feeds[topic] != nil {
             refresh(sessionIndex, topic, &turn)
@@ -159,7 +159,7 @@ extension Shard {
     /// already follows the topic is moved to that position.
     ///
     /// - Parameter isHeld: whether to hold back the messages until the reply to the subscribe request has been sent.
-    func beginReading(
+    func followTopic(
         from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         isHeld: Bool = false,
         _ turn: inout Turn

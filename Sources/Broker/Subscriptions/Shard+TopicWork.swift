@@ -108,7 +108,7 @@ extension Shard {
         case .startPostponed:
             // The session may have reached its limit of start positions again while this job was queued.
             let isFull = holdsTooManyStarts(sessionIndex)
-            guard let id = topicWork.takePostponed(of: sessions[sessionIndex].connection, if: !isFull),
+            guard let id = topicWork.popPostponed(of: sessions[sessionIndex].connection, if: !isFull),
                 let filter = subscriptions[task: id]?.filter
             else { return nil }
             return findWildcardStarts(id, filter, after: nil, sessionIndex, &turn)
@@ -214,7 +214,7 @@ extension Shard {
     ) {
         guard topicWork[activationOf: task.connection]!.gather(topic) else { return }
         if let page = page(of: task, topic) {
-            beginReading(from: page, task, sessionIndex, topic, isHeld: true, &turn)
+            followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if sessions[sessionIndex].feeds[topic] == nil {
             holdReader(sessionIndex, topic, &turn)
         }

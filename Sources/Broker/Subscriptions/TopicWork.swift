@@ -212,7 +212,7 @@ package struct TopicWork {
     /// Removes and returns the session's oldest postponed subscription. It may have been cancelled in the meantime.
     ///
     /// - Parameter hasRoom: if false, the subscription stays postponed until it is resumed again.
-    mutating func takePostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
+    mutating func popPostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
         resuming.remove(connection)
         guard hasRoom else { return nil }
         let id = postponed[connection]?.popFirst()

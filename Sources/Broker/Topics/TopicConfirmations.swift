@@ -140,7 +140,7 @@ struct TopicConfirmations {
 
     /// Begins a round, or continues the current one. If the round ends, returns its writes; otherwise an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
-        var current = round ?? beginRound(on: loop, peers, ledger, &turn)
+        var current = round ?? askPeers(on: loop, peers, ledger, &turn)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
             peers.reaches(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
         }
@@ -189,7 +189,7 @@ struct TopicConfirmations {
         return .changedConcurrently(name)
     }
 
-    private mutating func beginRound(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
+    private mutating func askPeers(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
         let createsPrivateTopic = waiting.contains { $0.createsPrivateTopic }

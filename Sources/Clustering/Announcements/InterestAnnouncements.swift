@@ -63,7 +63,7 @@ package struct InterestAnnouncements {
 
     /// Call this when every reachable member has confirmed `version`. Removes and returns the changes up to that
     /// version.
-    package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
+    package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)
         return done.map { ($0.loop, $0.id) }

@@ -66,7 +66,7 @@ package struct MemoryGaps {
         -> Bool
     {
         guard let gap = origins[node]?.gaps[memoryPartition] else { return false }
-        let early = origins[node]!.takeEarly(of: memoryPartition)
+        let early = origins[node]!.drainEarlyRecords(of: memoryPartition)
         let held = turn.ledger.highWatermark(of: memoryPartition) ?? 0
         let following = early.drop { $0.message.map { $0.offset <= held } ?? true }
         if let first = following.first?.message?.offset, first - held == 1 {

@@ -47,7 +47,7 @@ struct OriginGaps {
     }
 
     /// Removes and returns the buffered out-of-order records of a partition.
-    mutating func takeEarly(of memoryPartition: MemoryPartition) -> [Record] {
+    mutating func drainEarlyRecords(of memoryPartition: MemoryPartition) -> [Record] {
         guard let records = gaps[memoryPartition]?.early, !records.isEmpty else { return [] }
         gaps[memoryPartition]!.early = []
         earlyBytes -= records.reduce(0) { $0 + RecordTail.cost(of: $1) }
@@ -65,7 +65,7 @@ struct OriginGaps {
     }
 
     mutating func remove(_ memoryPartition: MemoryPartition) {
-        _ = takeEarly(of: memoryPartition)
+        _ = drainEarlyRecords(of: memoryPartition)
         gaps[memoryPartition] = nil
         guard queue.first == memoryPartition else { return queue.removeAll { $0 == memoryPartition } }
         requestedAt = nil

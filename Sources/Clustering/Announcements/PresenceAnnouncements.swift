@@ -68,7 +68,7 @@ package struct PresenceAnnouncements {
 
     /// Call this when every reachable member has received `version`. Removes and returns the event loops that were
     /// waiting for that version or an earlier one.
-    package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
+    package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)
         return done.map { ($0.loop, $0.id) }

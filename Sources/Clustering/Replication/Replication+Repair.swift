@@ -53,7 +53,7 @@ extension Replication {
     /// Passes recovered records to the log, reports finished requests, and sends the next ones.
     mutating func advanceRepairs(in turn: inout ReplicationTurn) {
         guard !repairs.isEmpty else { return }
-        let recovered = repairs.takeRecovered()
+        let recovered = repairs.drainRecovered()
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(

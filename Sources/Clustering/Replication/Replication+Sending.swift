@@ -73,11 +73,11 @@ extension Replication {
     /// Presence changes wait if there is no room for more items.
     private mutating func addAnnouncements(to index: LaneIndex) {
         if lanes[index].acceptsItems(settings) {
-            let changes = lanes[index].told.takePresence(presence, in: lanes[index].version)
+            let changes = lanes[index].told.drainPresenceChanges(presence, in: lanes[index].version)
             lanes[index].append(changes)
         }
         guard lanes[index].told.isPending else { return }
-        let items = lanes[index].told.takeItems(
+        let items = lanes[index].told.drainItems(
             for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local, interests: interests)
         lanes[index].append(items)
     }
@@ -119,7 +119,7 @@ extension Replication {
         guard lanes[index].isReachable, lanes[index].interest.version > 0, lanes[index].acceptsItems(settings) else {
             return
         }
-        let marks = lanes[index].takeHighWatermarks(ledger)
+        let marks = lanes[index].drainHighWatermarks(ledger)
         for start in stride(from: 0, to: marks.count, by: LaneItem.maximumHighWatermarks) {
             let end = min(marks.count, start + LaneItem.maximumHighWatermarks)
             lanes[index].append(.highWatermarks(Array(marks[start..<end])))

@@ -185,7 +185,7 @@ package struct Replication {
         confirmPresence(in: &turn)
         guard interests.hasUnconfirmed, !isLaneOpening else { return }
         let present = lanes.filter { $0.isReachable && $0.epoch != nil }
-        for change in interests.takeConfirmed(through: present.map(\.told.confirmedInterest).min() ?? .max) {
+        for change in interests.removeConfirmed(through: present.map(\.told.confirmedInterest).min() ?? .max) {
             turn.effects.append(.interestConfirmed(loop: change.loop, id: change.id))
         }
     }
@@ -195,7 +195,7 @@ package struct Replication {
         let present = lanes.filter {
             $0.isReachable && $0.epoch != nil && $0.version >= WireVersions.presence
         }
-        for waiting in presence.takeConfirmed(through: present.map(\.told.receivedPresence).min() ?? .max) {
+        for waiting in presence.removeConfirmed(through: present.map(\.told.receivedPresence).min() ?? .max) {
             turn.effects.append(.interestConfirmed(loop: waiting.loop, id: waiting.id))
         }
     }

@@ -117,7 +117,7 @@ struct MQTTSubscriptions {
         default: break
         }
         change?.unanswered -= 1
-        return finishIfAnswered(&turn)
+        return acknowledgeIfAnswered(&turn)
     }
 
     private mutating func start(_ change: Change, _ command: ConsumerCommand, _ turn: inout MQTTTurn) {
@@ -126,7 +126,7 @@ struct MQTTSubscriptions {
             turn.request(.consumer(command), for: .subscribe)
             self.change?.unanswered += 1
         }
-        _ = finishIfAnswered(&turn)
+        _ = acknowledgeIfAnswered(&turn)
     }
 
     /// Called after the client's consumer (its stored session) has subscribed to a filter. If the client also has a
@@ -152,7 +152,7 @@ struct MQTTSubscriptions {
         change?.sentence = refusal.sentence
     }
 
-    private mutating func finishIfAnswered(_ turn: inout MQTTTurn) -> [Granted] {
+    private mutating func acknowledgeIfAnswered(_ turn: inout MQTTTurn) -> [Granted] {
         guard let done = change, done.unanswered == 0 else { return [] }
         change = nil
         turn.send(turn.encoder.results(done.answer, id: done.id, codes: done.codes, sentence: done.sentence))

@@ -49,7 +49,7 @@ package struct IdentityFile: Equatable, Sendable {
 
     /// Prepares the identity for a new process of the node. Creates the node id if the directory is new, chooses an
     /// epoch that is higher than all earlier epochs, and syncs the id and the epoch to disk.
-    package static func beginRun(
+    package static func advanceEpoch(
         in storage: any Storage, at start: WallTime, random: inout some RandomNumberGenerator
     ) throws(LogError) -> IdentityFile {
         let known = try load(storage)

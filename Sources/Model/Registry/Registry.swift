@@ -187,7 +187,7 @@ extension Registry {
     /// Merges a purge record. Returns the change to the affected topic's definition; nil if there is none.
     @discardableResult
     package mutating func merge(_ purge: PurgeRecord) -> TopicTransition? {
-        beginPurge()
+        forgetDeletedNamesOnce()
         guard case .forgotten(let fingerprint, let generation) = purge else { return nil }
         guard let name = forgotten!.name(fingerprint) else {
             forgotten!.insert(fingerprint, ended: generation)
@@ -217,7 +217,7 @@ extension Registry {
     }
 
     /// Forgets the names of all deleted topics. Only the first call has an effect.
-    private mutating func beginPurge() {
+    private mutating func forgetDeletedNamesOnce() {
         guard forgotten == nil else { return }
         var names = ForgottenNames()
         var kept = TopicEntries()

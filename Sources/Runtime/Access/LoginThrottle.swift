@@ -48,7 +48,7 @@ package struct LoginThrottle: Sendable {
     }
 
     /// Starts a login attempt. Returns nil if it may proceed, otherwise how long to wait.
-    package mutating func beginAttempt(
+    package mutating func admitAttempt(
         user: String, from address: NetworkAddress?, at now: MonotonicTime
     ) -> Duration? {
         let keys = [Key.address(address), .user(user, address)]

@@ -5,14 +5,14 @@ import Model
 // The node then asks its peers for the lost records and writes them back to the log.
 extension LogLoop {
     /// Reports the damage that was found when the log was opened, so that the node asks its peers for the lost records.
-    mutating func beginRepairs() {
-        do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
+    mutating func enableRepairs() {
+        do { report(try log.enableRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
     /// Returns the next piece of work for the scrub, the background check that reads closed segments to find disk
     /// damage. Returns nil once the scrub has checked all closed segments.
-    mutating func beginScrub() -> ScrubTicket? {
-        let ticket = log.beginScrub()
+    mutating func nextScrubTicket() -> ScrubTicket? {
+        let ticket = log.nextScrubTicket()
         if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }
         return ticket
     }

@@ -85,7 +85,7 @@ struct LogLoop: ~Copyable {
             checkSyncDuration()
             answerReads { mailbox.hasUrgentElement }
             answerSurveys()
-            if clocks().monotonic >= scrubAt, let ticket = beginScrub() { reads.start(.scrub(ticket)) }
+            if clocks().monotonic >= scrubAt, let ticket = nextScrubTicket() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
             // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
             // for an overdue sync.
@@ -203,11 +203,11 @@ struct LogLoop: ~Copyable {
         case .endBackup(let reply):
             do { try log.endBackup() } catch { notify(.maintenanceFailed(error)) }
             reply()
-        case .beginRepairs:
+        case .enableRepairs:
             // Report the stall again. The first report may have been sent while the log was being opened, before its
             // owner was ready for notices.
             if isStalled { notify(.stalled(stallCause)) }
-            beginRepairs()
+            enableRepairs()
         case .repair(let records): log.repair(records)
         case .resolve(let run, let outcome):
             log.resolve(run, outcome)
@@ -345,7 +345,7 @@ struct LogLoop: ~Copyable {
             var page: TopicPage?
             if isRetry {
                 page = try log.read(possible, at: clocks().wall)
-            } else if let ticket = try log.beginRead(possible, at: clocks().wall) {
+            } else if let ticket = try log.prepareRead(possible, at: clocks().wall) {
                 if ticket.needsDisk { return reads.start(.page(ticket, read, reply)) }
                 page = try ticket.perform(on: log.storage)
             }

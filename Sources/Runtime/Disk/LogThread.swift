@@ -201,7 +201,7 @@ package final class LogThread: Sendable {
     package func endBackup(reply: @escaping @Sendable () -> Void) { mailbox.put(.endBackup(reply)) }
 
     /// Starts to report and repair damage. Call it once the log's owner can ask peers for records.
-    package func beginRepairs() { mailbox.put(.beginRepairs) }
+    package func enableRepairs() { mailbox.put(.enableRepairs) }
 
     /// Adds records that a peer returned for a damaged range.
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
@@ -233,7 +233,7 @@ enum LogCommand: Sendable {
     case ring(RingRead, @Sendable (RingChunk) -> Void)
     case beginBackup(@Sendable (Result<BackupListing, StorageError>) -> Void)
     case endBackup(@Sendable () -> Void)
-    case beginRepairs
+    case enableRepairs
     case repair([Record])
     case resolve(AbsentRange, RepairOutcome)
     case synced(SyncTicket, StorageError?)

@@ -156,7 +156,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         // Stop writing to the descriptor, which may already belong to another connection. The client's remaining
         // requests could otherwise cause a message to be sent there.
         if let connection { loop.stopDirectSend(connection) }
-        _ = outbound.takeAll()
+        _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
         // The session outlives its socket, and must still count towards the limit of the client's address. For a client

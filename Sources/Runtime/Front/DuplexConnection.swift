@@ -149,7 +149,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         _ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages, size: Int
     ) {
         if let connection {
-            for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
+            for _ in 0..<noOps.drainCharges() { requests.append((connection, Self.rateLimitCharge)) }
         }
         submit(&requests, mayPostpone: true)
         input.setContentBytes(size)

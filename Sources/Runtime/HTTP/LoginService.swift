@@ -50,7 +50,7 @@ final class LoginService: Sendable {
         // otherwise store names of any length.
         guard UserFile.isValid(name: name) else { throw wrong }
         let address = address?.subscriber
-        try beginAttempt(name, address, at: clock().monotonic)
+        try admitAttempt(name, address, at: clock().monotonic)
         let authentication = inUse.value
         let user = await withCheckedContinuation { continuation in
             queue.async {
@@ -110,7 +110,7 @@ final class LoginService: Sendable {
 
     /// Counts a login as waiting. Throws if too many logins are waiting, or if the address must wait after wrong
     /// passwords.
-    private func beginAttempt(_ name: String, _ address: NetworkAddress?, at now: MonotonicTime) throws(Failure) {
+    private func admitAttempt(_ name: String, _ address: NetworkAddress?, at now: MonotonicTime) throws(Failure) {
         let failure: Failure? = state.withLock { state in
             guard state.waitingOf[address, default: 0] < Self.maximumWaitingOfAddress else {
                 return .tooMany("too many logins from your address are in progress", retryAfter: .seconds(1))
@@ -118,7 +118,7 @@ final class LoginService: Sendable {
             guard state.waiting < Self.maximumWaiting else {
                 return .tooMany("too many logins are in progress on this node", retryAfter: .seconds(5))
             }
-            if let delay = state.throttle.beginAttempt(user: name, from: address, at: now) {
+            if let delay = state.throttle.admitAttempt(user: name, from: address, at: now) {
                 return .tooMany("too many wrong passwords came from your address", retryAfter: delay)
             }
             state.waiting += 1

@@ -120,7 +120,7 @@ package final class ControlDriver: Sendable {
             for input in inputs { plane.handle(input, at: now, ledger: ledger, into: &effects) }
         }
 
-        func takeEffects() -> [ControlPlane.Effect] {
+        func drainEffects() -> [ControlPlane.Effect] {
             defer { effects = [] }
             return effects
         }
@@ -336,7 +336,7 @@ package final class ControlDriver: Sendable {
     private func perform() {
         guard let host = core.value.host else { return }
         var frames: [(NodeID, [UInt8])] = []
-        for effect in core.value.takeEffects() {
+        for effect in core.value.drainEffects() {
             switch effect {
             case .removeMembers(let nodes): host.removeMembers(nodes)
             case .connect(let node, let hostPort): host.bus.connect(node, at: hostPort)

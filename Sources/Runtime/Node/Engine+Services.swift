@@ -55,13 +55,13 @@ extension Engine: NodeServices {
     package func announceInterest(
         loop: Int, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void
     ) {
-        control.interested(loop: loop, id: takeInterestID(), added: added, removed: removed, confirmed: confirmed)
+        control.interested(loop: loop, id: allocateInterestID(), added: added, removed: removed, confirmed: confirmed)
     }
 
     package func announce(_ changes: [PresenceChange]) { control.post(.presence(changes)) }
 
     package func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void) {
-        control.confirmAnnouncements(loop: loop, id: takeInterestID(), confirmed: confirmed)
+        control.confirmAnnouncements(loop: loop, id: allocateInterestID(), confirmed: confirmed)
     }
 
     package func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {

@@ -126,7 +126,7 @@ package final class Engine: Sendable {
         counting = Mutex(nil)
         membership.start(gossip)
         control.start(self)
-        log.beginRepairs()
+        log.enableRepairs()
         let now = clock().wall
         ledger.sequence(from: nil) { sequencer, batch in sequencer.introduce(name: settings.name, at: now, into: &batch)
         }
@@ -142,13 +142,13 @@ package final class Engine: Sendable {
     ) throws -> (DirectoryStorage, IdentityFile, Log, Recovered) {
         var random = SystemRandomNumberGenerator()
         let storage = try DirectoryStorage(path: settings.directory)
-        let run = try IdentityFile.beginRun(in: storage, at: settings.clock().wall, random: &random)
+        let run = try IdentityFile.advanceEpoch(in: storage, at: settings.clock().wall, random: &random)
         let (opened, recovered) = try Log.open(storage, settings: settings.log, at: settings.clock().wall)
         report(recovered, logger: logger)
         guard let departure = recovered.registry.departed[run.node] else { return (storage, run, opened, recovered) }
         let folder = try SetAside.perform(in: settings.directory, run)
         let empty = try DirectoryStorage(path: settings.directory)
-        let next = try IdentityFile.beginRun(in: empty, at: settings.clock().wall, random: &random)
+        let next = try IdentityFile.advanceEpoch(in: empty, at: settings.clock().wall, random: &random)
         let (log, nothing) = try Log.open(empty, settings: settings.log, at: settings.clock().wall)
         report(departure, of: run.node, now: next.node, folder, logger: logger)
         return (empty, next, log, nothing)
@@ -231,7 +231,7 @@ package final class Engine: Sendable {
 
     package var recentFigures: [RecentFigures.Sample] { recent.withLock { $0.samples } }
 
-    func takeInterestID() -> UInt64 { nextInterest.add(1, ordering: .relaxed).oldValue }
+    func allocateInterestID() -> UInt64 { nextInterest.add(1, ordering: .relaxed).oldValue }
 
     /// Starts a task that runs once per second. It reports subscriber counts when they are due, updates the audit log,
     /// and updates the statistics for the last hour.

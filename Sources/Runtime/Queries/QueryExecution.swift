@@ -109,8 +109,8 @@ final class QueryExecution {
     // MARK: Live
 
     /// Records how far a live query has read.
-    func finishPass() throws(QueryStop) {
-        for reader in readers { try reader.finishPass() }
+    func recordProgress() throws(QueryStop) {
+        for reader in readers { try reader.recordProgress() }
     }
 
     /// Throws if the worker exited while it was waiting for the node. A waiting worker sends nothing, so a readable

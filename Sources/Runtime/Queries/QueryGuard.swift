@@ -58,7 +58,7 @@ final class QueryGuard: @unchecked Sendable {
         try check()
     }
 
-    func beginPass() { passRows = 0 }
+    func resetPassRows() { passRows = 0 }
 
     /// The number of rows that the limits still allow, plus one. If the query produces that extra row, it has exceeded
     /// a limit.

@@ -108,7 +108,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             let timer = timer(after: time)
             control.withLock { $0.timer = timer }
         }
-        beginPass()
+        startPassTimer()
         schedule()
     }
 
@@ -119,8 +119,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         }
     }
 
-    private func beginPass() {
-        guardian.beginPass()
+    private func startPassTimer() {
+        guardian.resetPassRows()
         passBegan = LinkClock.now()
         let timer = timer(after: service.settings.time)
         control.withLock { $0.passTimer = timer }
@@ -193,7 +193,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             reported = []
             switch workerState {
             case .running: try advance(execution)
-            case .passEnded: return try finishPass(execution)
+            case .passEnded: return try closeOrAwaitMessages(execution)
             case .readLimit(let bytes): throw .limit(.bytes(bytes))
             case .failed(let sentence): throw .refusal(.queryWrong(sentence))
             }
@@ -316,7 +316,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     // MARK: Live
 
-    private func finishPass(_ execution: QueryExecution) throws(QueryStop) {
+    private func closeOrAwaitMessages(_ execution: QueryExecution) throws(QueryStop) {
         guard task.query.isLive, isIncremental || task.query.repeatsAggregates else {
             execution.stopWorker()
             deliverRows(end: .complete)
@@ -328,7 +328,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         let now = LinkClock.now()
         // Pause for at least four times as long as this execution took, so that slow queries run less often.
         nextPass = now + max(service.settings.liveInterval, (now - passBegan) * 4)
-        try execution.finishPass()
+        try execution.recordProgress()
         isWaitingForMessages = true
         lastMessageTime = now
         try checkForNewMessages(execution)
@@ -345,7 +345,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             execution.startPass()
             workerState = .running
             isWaitingForMessages = false
-            beginPass()
+            startPassTimer()
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }

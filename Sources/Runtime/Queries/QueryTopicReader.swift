@@ -131,7 +131,7 @@ final class QueryTopicReader {
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
         // While the disk rejects writes, the log omits unwritten records, so the page can end before `through`. End
-        // this execution at the same point. Otherwise `finishPass` could mark the omitted messages as read.
+        // this execution at the same point. Otherwise `recordProgress` could mark the omitted messages as read.
         if page.through < through { self.through = min(self.through, page.through) }
         // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
         // reveal their number, so report 0.
@@ -142,7 +142,7 @@ final class QueryTopicReader {
     // MARK: Live
 
     /// Records that a live query has read all messages that it currently sees.
-    func finishPass() throws(QueryStop) {
+    func recordProgress() throws(QueryStop) {
         while true {
             let page = try survey(reached, through: through, limit: 65_536)
             reached = page.cursor

@@ -33,9 +33,9 @@ struct InterestsTests {
         _ = interests.apply([try change(1, added: ["a"])])
         let version = interests.version
         _ = interests.apply([try change(2, added: ["b"])])
-        #expect(interests.takeConfirmed(through: version).map(\.id) == [1])
-        #expect(interests.takeConfirmed(through: version).isEmpty && interests.hasUnconfirmed)
-        #expect(interests.takeConfirmed(through: interests.version).map(\.id) == [2] && !interests.hasUnconfirmed)
+        #expect(interests.removeConfirmed(through: version).map(\.id) == [1])
+        #expect(interests.removeConfirmed(through: version).isEmpty && interests.hasUnconfirmed)
+        #expect(interests.removeConfirmed(through: interests.version).map(\.id) == [2] && !interests.hasUnconfirmed)
     }
 
     @Test("track whether a peer has been forwarding a topic since the topic's first subscriber")
@@ -144,8 +144,8 @@ struct PresenceAnnouncementsTests {
         var left = PresenceAnnouncements(node: first)
         _ = left.announce([set("a")], topics: noTopics)
         left.awaitConfirmation(loop: 0, id: 7)
-        #expect(left.takeConfirmed(through: 0).isEmpty && left.hasUnconfirmed)
-        #expect(left.takeConfirmed(through: 1).map(\.id) == [7] && !left.hasUnconfirmed)
+        #expect(left.removeConfirmed(through: 0).isEmpty && left.hasUnconfirmed)
+        #expect(left.removeConfirmed(through: 1).map(\.id) == [7] && !left.hasUnconfirmed)
     }
 }
 

@@ -158,7 +158,7 @@ struct PeerReadsTests {
 @Suite("Filter announcements to a peer")
 struct AnnouncementProgressTests {
     private func takeInterest(_ told: inout AnnouncementProgress, _ interests: InterestAnnouncements) -> [LaneItem] {
-        told.takeItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:], interests: interests)
+        told.drainItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:], interests: interests)
             .filter { if case .interest = $0 { true } else { false } }
     }
 

@@ -33,7 +33,7 @@ struct RepairRequestsTests {
         requests.answered(run(1...3), by: second)
         #expect(requests.next(for: second, at: .zero) == nil)
         #expect(requests.next(for: third, at: .zero) == run(1...1))
-        #expect(requests.takeRecovered().map(\.position) == [2] && requests.takeRecovered().isEmpty)
+        #expect(requests.drainRecovered().map(\.position) == [2] && requests.drainRecovered().isEmpty)
     }
 
     @Test("end only when every peer that may have the records has answered")

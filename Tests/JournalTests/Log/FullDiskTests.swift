@@ -90,7 +90,7 @@ struct FullDiskTests {
         let expected = try log.follow().sequences
         var epochs: Set<Epoch> = []
         for _ in 0..<3 {
-            epochs.insert(try IdentityFile.beginRun(in: storage, at: .at(2_000), random: &random).epoch)
+            epochs.insert(try IdentityFile.advanceEpoch(in: storage, at: .at(2_000), random: &random).epoch)
             log = try Log.open(storage, settings: settings(reserve: reserve)).log
             #expect(try log.follow().sequences == expected)
         }

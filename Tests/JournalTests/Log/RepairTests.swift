@@ -59,7 +59,7 @@ struct RepairTests {
             let damaged = MemoryStorage(healthy)
             var log = try Log.open(damaged, settings: .small).log
             let whole = shown(try log.history())
-            _ = try log.beginRepairs()
+            _ = try log.enableRepairs()
             damaged.flip(bit: position % 8, ofByte: position, in: file)
             let found = try scrubbed(&log)
             #expect(found.holes.map(\.file) == [file], "byte \(position)")
@@ -86,7 +86,7 @@ struct RepairTests {
                 damaged.cut(file, to: length)
                 var (log, recovered) = try Log.open(damaged, settings: .small)
                 #expect(recovered.lastSequence == 41 && recovered.truncated == nil, "length \(length)")
-                let found = try log.beginRepairs()
+                let found = try log.enableRepairs()
                 #expect(!found.holes.isEmpty, "length \(length)")
                 try answer(found, from: healthy, to: &log)
                 #expect(shown(try log.history()) == whole, "length \(length)")
@@ -105,13 +105,13 @@ struct RepairTests {
         for length in [nil, 0, 1, 31, 32, 33, size / 2, size - 1] as [Int?] {
             let damaged = MemoryStorage(healthy)
             var log = try Log.open(damaged, settings: .small).log
-            _ = try log.beginRepairs()
+            _ = try log.enableRepairs()
             damaged.flip(bit: 1, ofByte: 60, in: segments[3])
             try answer(try scrubbed(&log), from: healthy, to: &log)
             if let length { damaged.cut(segments[2], to: length) } else { try damaged.remove(segments[2]) }
             var (again, recovered) = try Log.open(damaged, settings: .small)
             #expect(!recovered.holes.isEmpty && recovered.truncated == nil, "length \(length ?? -1)")
-            try answer(try again.beginRepairs(), from: healthy, to: &again)
+            try answer(try again.enableRepairs(), from: healthy, to: &again)
             #expect(shown(try again.history()) == whole, "length \(length ?? -1)")
             var last = try Log.open(damaged, settings: .small)
             #expect(last.recovered.holes.isEmpty)
@@ -122,7 +122,7 @@ struct RepairTests {
     @Test("lets readers wait for a repair, and reports a gap once no peer has the records")
     mutating func waiting() throws {
         var log = try filled()
-        _ = try log.beginRepairs()
+        _ = try log.enableRepairs()
         let size = try #require(storage.contents[segments[1]]?.count)
         storage.flip(bit: 3, ofByte: size / 2, in: segments[1])
         #expect(throws: NoPage.self) { try log.history() }
@@ -149,7 +149,7 @@ struct RepairTests {
     @Test("does not report lost records as absent to a peer while they may be repaired")
     mutating func heldUp() throws {
         var log = try filled()
-        _ = try log.beginRepairs()
+        _ = try log.enableRepairs()
         let size = try #require(storage.contents[segments[1]]?.count)
         storage.flip(bit: 3, ofByte: size / 2, in: segments[1])
         let scan = JournalRead(
@@ -175,7 +175,7 @@ struct RepairTests {
         let file = segments[2]
         storage.clear(32..<(try #require(healthy[file]?.count)), in: file)
         log = try Log.open(storage, settings: .small).log
-        let found = try log.beginRepairs()
+        let found = try log.enableRepairs()
         var half = FoundDamage()
         half.wanted = found.wanted.filter { $0.origin == .second }
         for run in found.wanted where run.origin != .second { log.resolve(run, .unavailable) }
@@ -183,7 +183,7 @@ struct RepairTests {
         #expect(log.repairCounters.recordsRepaired > 0)
         #expect(try log.history().messages.count < whole.count)
         var reopened = try Log.open(storage, settings: .small).log
-        let rest = try reopened.beginRepairs()
+        let rest = try reopened.enableRepairs()
         #expect(!rest.wanted.isEmpty)
         try answer(rest, from: healthy, to: &reopened)
         let last = shown(try reopened.history())
@@ -194,7 +194,7 @@ struct RepairTests {
     @Test("keeps a segment while its records may still be repaired")
     mutating func swept() throws {
         var log = try filled()
-        _ = try log.beginRepairs()
+        _ = try log.enableRepairs()
         storage.clear(32..<(try #require(storage.contents[segments[1]]?.count)), in: segments[1])
         let found = try scrubbed(&log)
         let kept = segments[1]

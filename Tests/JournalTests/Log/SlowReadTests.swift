@@ -39,7 +39,7 @@ struct SlowReadTests {
         let thread = LogThread(
             log: log, storage: storage, settings: settings,
             clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, notify: { [notices] in notices.put($0) })
-        thread.beginRepairs()
+        thread.enableRepairs()
         for _ in 0..<count { read(as: reader, from: thread) }
         _ = entered.drain(until: deadline)
         return thread

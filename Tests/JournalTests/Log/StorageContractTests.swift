@@ -134,8 +134,8 @@ struct StorageContractTests {
         try kind.with { storage in
             var random = RandomSource(seed: 5)
             #expect(try IdentityFile.load(storage) == nil)
-            let first = try IdentityFile.beginRun(in: storage, at: .at(5_000), random: &random)
-            let second = try IdentityFile.beginRun(in: storage, at: .at(4_000), random: &random)
+            let first = try IdentityFile.advanceEpoch(in: storage, at: .at(5_000), random: &random)
+            let second = try IdentityFile.advanceEpoch(in: storage, at: .at(4_000), random: &random)
             #expect(first.node == second.node && first.epoch < second.epoch)
             #expect(try IdentityFile.load(storage) == second)
             let bytes = try storage.read(IdentityFile.fileName, at: 0, count: 100)

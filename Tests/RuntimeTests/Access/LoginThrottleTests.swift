@@ -15,9 +15,9 @@ struct LoginThrottleTests {
     ) -> MonotonicTime {
         var now = start
         for number in 0..<count {
-            if let delay = throttle.beginAttempt(user: user(number), from: here, at: now) {
+            if let delay = throttle.admitAttempt(user: user(number), from: here, at: now) {
                 now = now + delay
-                #expect(throttle.beginAttempt(user: user(number), from: here, at: now) == nil)
+                #expect(throttle.admitAttempt(user: user(number), from: here, at: now) == nil)
             }
             throttle.recordFailure(user: user(number), from: here, at: now)
         }
@@ -30,9 +30,9 @@ struct LoginThrottleTests {
         for delay in [1, 2, 4, 8, 16, 32, 60, 60] as [Int64] {
             let count = delay == 1 ? LoginThrottle.freeAttemptsForUser : 1
             let now = fail(count, &throttle, at: .zero)
-            #expect(throttle.beginAttempt(user: "ann", from: here, at: now) == .seconds(delay))
-            #expect(throttle.beginAttempt(user: "ann", from: elsewhere, at: now) == nil, "the user is not locked out")
-            #expect(throttle.beginAttempt(user: "bob", from: here, at: now) == nil, "nor are others at that address")
+            #expect(throttle.admitAttempt(user: "ann", from: here, at: now) == .seconds(delay))
+            #expect(throttle.admitAttempt(user: "ann", from: elsewhere, at: now) == nil, "the user is not locked out")
+            #expect(throttle.admitAttempt(user: "bob", from: here, at: now) == nil, "nor are others at that address")
         }
     }
 
@@ -40,16 +40,16 @@ struct LoginThrottleTests {
     func spraying() {
         var throttle = LoginThrottle(at: .zero)
         let now = fail(LoginThrottle.freeAttemptsForAddress, &throttle, user: { "user\($0)" }, at: .zero)
-        #expect(throttle.beginAttempt(user: "another", from: here, at: now) == .seconds(1))
-        #expect(throttle.beginAttempt(user: "another", from: elsewhere, at: now) == nil)
+        #expect(throttle.admitAttempt(user: "another", from: here, at: now) == .seconds(1))
+        #expect(throttle.admitAttempt(user: "another", from: elsewhere, at: now) == nil)
     }
 
     @Test("checks one password at a time during a delay, and resets after a correct one")
     func success() {
         var throttle = LoginThrottle(at: .zero)
         let now = fail(LoginThrottle.freeAttemptsForUser, &throttle, at: .zero) + .seconds(1)
-        #expect(throttle.beginAttempt(user: "ann", from: here, at: now) == nil)
-        #expect(throttle.beginAttempt(user: "ann", from: here, at: now) == .seconds(1))
+        #expect(throttle.admitAttempt(user: "ann", from: here, at: now) == nil)
+        #expect(throttle.admitAttempt(user: "ann", from: here, at: now) == .seconds(1))
         throttle.recordSuccess(user: "ann", from: here)
         #expect(fail(LoginThrottle.freeAttemptsForUser - 1, &throttle, at: now) == now)
     }
@@ -69,6 +69,6 @@ struct LoginThrottleTests {
         for number in 0...(2 * LoginThrottle.capacity) {
             throttle.recordFailure(user: "\(number)", from: elsewhere, at: .zero)
         }
-        #expect(throttle.beginAttempt(user: "ann", from: here, at: .zero) == nil)
+        #expect(throttle.admitAttempt(user: "ann", from: here, at: .zero) == nil)
     }
 }

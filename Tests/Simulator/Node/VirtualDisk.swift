@@ -53,10 +53,10 @@ package final class VirtualDisk {
     func skip(_ run: AbsentRange) { log.skip(run) }
 
     /// Starts repairing damage.
-    func beginRepairs() {
+    func enableRepairs() {
         if log.isShortOfSpace { stall() }
         do {
-            let found = try log.beginRepairs()
+            let found = try log.enableRepairs()
             if !found.isEmpty { onDamage(found) }
         } catch { preconditionFailure("damage could not be looked at: \(error)") }
     }

@@ -107,7 +107,7 @@ package final class VirtualNode {
         do {
             if settings.setsClockAtStart { settings.skew = .zero }
             calendar = Calendar(system: clock, at: world.now, adoptionDelay: settings.clockAdoptionDelay)
-            let identity = try beginRun()
+            let identity = try advanceEpoch()
             let (log, recovered) = try Log.open(storage, settings: settings.log, at: wall)
             let boot = Boot(high: random.next(), low: random.next())
             let process = VirtualProcess(
@@ -128,11 +128,11 @@ package final class VirtualNode {
 
     /// Starts a new epoch, which identifies the new process. With the deliberate bug ``Flaw/reusesOffsets``, keeps the
     /// old epoch.
-    private func beginRun() throws(LogError) -> IdentityFile {
+    private func advanceEpoch() throws(LogError) -> IdentityFile {
         if settings.flaw == .reusesOffsets, let known = try IdentityFile.load(storage), known.epoch.rawValue > 0 {
             return known
         }
-        return try IdentityFile.beginRun(in: storage, at: wall, random: &random)
+        return try IdentityFile.advanceEpoch(in: storage, at: wall, random: &random)
     }
 
     /// Stops the process.

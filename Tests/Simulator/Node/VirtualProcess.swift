@@ -96,7 +96,7 @@ package final class VirtualProcess {
         ledger.sequence { [name = "node-\(node.index)"] sequencer, wall, batch in
             sequencer.introduce(name: name, at: wall, into: &batch)
         }
-        disk.beginRepairs()
+        disk.enableRepairs()
         let seed = VirtualLinks.hostPort(of: node.index == 0 ? 1 : 0)
         updateMembership { $0.join([seed], at: $1, into: &$2) }
         sayHello()

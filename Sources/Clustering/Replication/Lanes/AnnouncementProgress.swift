@@ -112,7 +112,8 @@ package struct AnnouncementProgress {
     /// Removes and returns the presence changes that were not sent to the peer yet.
     ///
     /// - Parameter version: the version of the wire format that the peer supports.
-    package mutating func takePresence(_ announcements: PresenceAnnouncements, in version: UInt8) -> [LaneItem] {
+    package mutating func drainPresenceChanges(_ announcements: PresenceAnnouncements, in version: UInt8) -> [LaneItem]
+    {
         guard version >= WireVersions.presence, presence.told < announcements.version else { return [] }
         defer { presence.told = announcements.version }
         return announcements.items(after: presence.told, in: version)
@@ -123,7 +124,7 @@ package struct AnnouncementProgress {
     ///
     /// - Parameter vector: how far this node has synced each journal. A journal holds the records that one process
     ///   wrote for one group of topics.
-    package mutating func takeItems(
+    package mutating func drainItems(
         for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
     ) -> [LaneItem] {
         var items: [LaneItem] = []

@@ -200,8 +200,8 @@ struct Lane {
     }
 
     /// Returns the high watermarks (the last offsets of memory topics) that must be sent to the peer now.
-    mutating func takeHighWatermarks(_ ledger: any ReplicaLedger) -> [HighWatermark] {
-        push.takeHighWatermarks(&interest, ledger: ledger)
+    mutating func drainHighWatermarks(_ ledger: any ReplicaLedger) -> [HighWatermark] {
+        push.drainHighWatermarks(&interest, ledger: ledger)
     }
 
     /// Encodes a frame with the current acknowledgements.

@@ -149,7 +149,7 @@ package struct RecordPush {
     /// Returns the high watermarks (last offsets) to send for the topics that the peer subscribes to. Normally, only
     /// the watermarks that changed since the last call are returned. If messages may have been skipped, all watermarks
     /// are returned.
-    package mutating func takeHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
+    package mutating func drainHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
         if hasSkippedRecords, case .tail = source {

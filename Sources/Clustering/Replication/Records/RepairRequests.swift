@@ -31,7 +31,7 @@ package struct RepairRequests {
         }
     }
 
-    /// If `record` is one of the missing records, stores it until ``takeRecovered()`` hands it over for the log.
+    /// If `record` is one of the missing records, stores it until ``drainRecovered()`` hands it over for the log.
     ///
     /// - Returns: whether it was missing.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
@@ -63,7 +63,7 @@ package struct RepairRequests {
     }
 
     /// Removes and returns the records that have arrived.
-    package mutating func takeRecovered() -> [Record] {
+    package mutating func drainRecovered() -> [Record] {
         defer { recovered = [] }
         return recovered
     }

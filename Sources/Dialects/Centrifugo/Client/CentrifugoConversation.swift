@@ -85,7 +85,7 @@ package final class CentrifugoConversation: Dialect {
         } catch {
             outbox.fail(CentrifugoError(.protocolViolation, error.sentence))
         }
-        return outbox.takeSteps()
+        return outbox.drainSteps()
     }
 
     private func run(_ command: CentrifugoCommand) {
@@ -125,7 +125,7 @@ package final class CentrifugoConversation: Dialect {
 
     /// Runs the commands that waited for the subscription to `topic`, unless it is still being set up.
     private func resume(after topic: TopicName) {
-        finishConnecting()
+        answerConnectIfReady()
         while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
     }
 
@@ -221,7 +221,7 @@ package final class CentrifugoConversation: Dialect {
     }
 
     /// Answers `connect` if all server-side subscriptions are ready.
-    private func finishConnecting() {
+    private func answerConnectIfReady() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
         // Check for expired subscriptions here, because the timer that normally ends them has not started yet.
         for topic in subscriptions.topics { endIfExpired(topic) }
@@ -258,7 +258,7 @@ package final class CentrifugoConversation: Dialect {
     package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {
         switch (outbox.removePurpose(of: reference), reply) {
         case (nil, _): break
-        case (.connect, _): finishConnecting()
+        case (.connect, _): answerConnectIfReady()
         case (.subscription(let topic), _):
             endIfExpired(topic)
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
@@ -290,7 +290,7 @@ package final class CentrifugoConversation: Dialect {
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)
         }
-        return outbox.takeSteps()
+        return outbox.drainSteps()
     }
 
     package func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep] {
@@ -308,7 +308,7 @@ package final class CentrifugoConversation: Dialect {
         case .instruction(let payload): obey(payload)
         default: break
         }
-        return outbox.takeSteps()
+        return outbox.drainSteps()
     }
 
     private func obey(_ payload: [UInt8]) {
@@ -348,7 +348,7 @@ package final class CentrifugoConversation: Dialect {
             outbox.wake(after: settings.pingInterval - settings.pongTimeout)
         case .unanswered: outbox.fail(CentrifugoError(.noPong))
         }
-        return outbox.takeSteps()
+        return outbox.drainSteps()
     }
 }
 

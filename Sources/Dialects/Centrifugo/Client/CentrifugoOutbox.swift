@@ -29,7 +29,7 @@ struct CentrifugoOutbox {
 
     var stepCount: Int { steps.count }
 
-    mutating func takeSteps() -> [DialectStep] {
+    mutating func drainSteps() -> [DialectStep] {
         defer { steps = [] }
         return steps
     }

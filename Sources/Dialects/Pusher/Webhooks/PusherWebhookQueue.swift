@@ -74,7 +74,7 @@ struct PusherWebhookQueue {
     /// Returns the request to send now, if any. Each attempt gets a new timestamp, because receivers reject requests
     /// with old timestamps.
     mutating func nextRequest(from origin: Origin, at now: Now) -> PusherWebhookRequest? {
-        if batch == nil { batch = takeBatch(at: now.monotonic) }
+        if batch == nil { batch = removeNextBatch(at: now.monotonic) }
         guard let events = batch?.events, let due = batch?.due, due <= now.monotonic else { return nil }
         batch?.due = nil
         let body = JSONWriter.object { body in
@@ -89,7 +89,7 @@ struct PusherWebhookQueue {
         return PusherWebhookRequest(app: app.settings.id, headers: headers, body: body)
     }
 
-    private mutating func takeBatch(at now: MonotonicTime) -> Batch? {
+    private mutating func removeNextBatch(at now: MonotonicTime) -> Batch? {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)

@@ -53,7 +53,7 @@ package struct PusherWebhooks {
     package mutating func peersChanged(_ living: LivingPeers, at now: MonotonicTime, into effects: inout [Effect]) {
         peers = living.runs
         guard isSender else { return }
-        for event in standby.takeAll() { enqueue(event, at: now, into: &effects) }
+        for event in standby.drain() { enqueue(event, at: now, into: &effects) }
     }
 
     package mutating func presenceChanged(
@@ -146,13 +146,13 @@ private struct RecentValues<Value> {
     mutating func remove(_ key: UInt64) -> Bool { values.removeValue(forKey: key) != nil }
 
     mutating func expire(at now: MonotonicTime) {
-        while let first = order.first, first.expiry <= now || order.count > Self.limit { _ = takeFirst() }
+        while let first = order.first, first.expiry <= now || order.count > Self.limit { _ = popFirst() }
     }
 
     /// Removes and returns all values, oldest first.
-    mutating func takeAll() -> [Value] { (0..<order.count).compactMap { _ in takeFirst() } }
+    mutating func drain() -> [Value] { (0..<order.count).compactMap { _ in popFirst() } }
 
-    private mutating func takeFirst() -> Value? {
+    private mutating func popFirst() -> Value? {
         guard let (key, expiry) = order.popFirst(), values[key]?.expiry == expiry else { return nil }
         return values.removeValue(forKey: key)?.value
     }

@@ -18,7 +18,7 @@ extension Log {
 
     /// Like ``read(_:at:)``, but does not read from the disk. Instead, it returns a ticket that describes the disk
     /// reads, and the caller performs them.
-    package mutating func beginRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
+    package mutating func prepareRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
         try ticket(for: read, at: now, defersDiskReads: true)
     }
 

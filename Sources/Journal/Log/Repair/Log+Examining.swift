@@ -6,7 +6,7 @@ extension Log {
     ///
     /// From now on, a read waits if it needs a record that may still be repaired. The log does not report such a record
     /// to peers as permanently missing.
-    package mutating func beginRepairs() throws(StorageError) -> FoundDamage {
+    package mutating func enableRepairs() throws(StorageError) -> FoundDamage {
         repairs.isEnabled = true
         var found = FoundDamage()
         for number in segments.order where !segments[number].holes.isEmpty { try examine(number, into: &found) }

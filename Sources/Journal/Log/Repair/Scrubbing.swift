@@ -25,13 +25,13 @@ extension Log {
     ///
     /// If a segment is damaged, this method only marks it. Call ``examineSuspects()`` to examine the marked segments.
     package mutating func scrub() throws(StorageError) -> ScrubStep {
-        guard let ticket = beginScrub() else { return ScrubStep(isEndOfPass: true) }
+        guard let ticket = nextScrubTicket() else { return ScrubStep(isEndOfPass: true) }
         return completeScrub(try ticket.perform(on: storage))
     }
 
     /// Like ``scrub()``, but does not read from the disk. Instead, it returns a ticket that describes the read, and the
     /// caller performs that read. Returns nil if this pass has checked all closed segments.
-    package mutating func beginScrub() -> ScrubTicket? {
+    package mutating func nextScrubTicket() -> ScrubTicket? {
         guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
         return scrubbing.segment.map {
             ScrubTicket(segment: segments[$0], position: scrubbing.position, length: scrubbing.length)

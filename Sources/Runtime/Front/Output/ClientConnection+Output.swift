@@ -68,7 +68,7 @@ extension ClientConnection {
     func closeBrokenSocket() {
         guard let connection else { return }
         loop.stopDirectSend(connection)
-        _ = outbound.takeAll()
+        _ = outbound.drain()
         guard stage != .closed else { return }
         // Keep the session open while it has postponed requests. A client may send requests and close its socket
         // without waiting, and those requests must still run.
@@ -110,7 +110,7 @@ extension ClientConnection {
     private func writeToChannel() {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }
-        var rest = outbound.takeAll()[...]
+        var rest = outbound.drain()[...]
         outbound.isWritingToChannel = true
         while let first = rest.popFirst() {
             var bytes = first

@@ -49,7 +49,7 @@ struct Outbound {
         if count > 0 { queue[0].moveReaderIndex(forwardBy: count) }
     }
 
-    mutating func takeAll() -> [ByteBuffer] {
+    mutating func drain() -> [ByteBuffer] {
         defer { queue = [] }
         queuedBytes = 0
         return queue

@@ -49,7 +49,7 @@ final class BusPort {
     private var hasPendingConnections = false
     private var buffer = [UInt8](repeating: 0, count: 256 * 1_024)
     private var acceptsFrom = MonotonicTime.zero
-    /// Number of connections closed because they did not authenticate, since the last ``takeUnprovenCount()``.
+    /// Number of connections closed because they did not authenticate, since the last ``drainUnprovenCount()``.
     private var unprovenCount = 0
 
     /// - Parameter listener: the socket that ``listen(on:settings:)`` returned. The port owns this socket, and closes
@@ -107,7 +107,7 @@ final class BusPort {
     }
 
     /// Returns how many connections were closed because they did not authenticate, and resets the count.
-    func takeUnprovenCount() -> Int {
+    func drainUnprovenCount() -> Int {
         defer { unprovenCount = 0 }
         return unprovenCount
     }

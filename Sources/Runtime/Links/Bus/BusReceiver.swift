@@ -24,10 +24,10 @@ final class BusReceiver {
             forgetEnded()
             port.receive(wants: wants) { frame, connection in
                 receive(frame, over: connection)
-                if events.count >= bus.settings.batchFrames { finishBatch() }
+                if events.count >= bus.settings.batchFrames { flushBatch() }
             }
-            for _ in 0..<port.takeUnprovenCount() { counters.drop(.unproven) }
-            finishBatch()
+            for _ in 0..<port.drainUnprovenCount() { counters.drop(.unproven) }
+            flushBatch()
         }
         port.close()
     }
@@ -103,7 +103,7 @@ final class BusReceiver {
         for end in ended { openers[end.boot] = nil }
     }
 
-    private func finishBatch() {
+    private func flushBatch() {
         let counted = counters
         let needsHello = hasUnknownBoot
         bus.state.withLock { state in

@@ -68,7 +68,7 @@ final class BusSender {
     }
 
     /// Removes and returns the events for the owner of the bus.
-    func takeEvents() -> [BusEvent] { exchange(&events, with: []) }
+    func drainEvents() -> [BusEvent] { exchange(&events, with: []) }
 
     private var hasFrames: Bool { lanes.values.contains(where: \.hasFrames) }
 

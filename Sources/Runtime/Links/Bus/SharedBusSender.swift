@@ -20,7 +20,7 @@ final class SharedBusSender: Sendable {
         var ready: [Int32] = []
         while true {
             bus.wakeup.clear()
-            let (pause, events) = sender.withLock { [ready] in ($0.advance(unblocking: ready), $0.takeEvents()) }
+            let (pause, events) = sender.withLock { [ready] in ($0.advance(unblocking: ready), $0.drainEvents()) }
             if !events.isEmpty { bus.receiver(events) }
             guard let pause else { return }
             var polled = ([bus.wakeup.descriptor] + pause.descriptors)

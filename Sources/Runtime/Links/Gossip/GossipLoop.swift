@@ -66,7 +66,7 @@ final class GossipLoop {
     func run() {
         var descriptors = [core.wakeup.descriptor, socket.descriptor]
             .map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-        while let commands = core.takeCommands() {
+        while let commands = core.drainCommands() {
             let now = LinkClock.now()
             for command in commands { execute(command, at: now) }
             for _ in 0..<Self.turn {

@@ -102,7 +102,7 @@ final class GossipCore: Sendable {
     }
 
     /// Returns and removes the queued commands; nil if the socket is closing.
-    func takeCommands() -> [Command]? {
+    func drainCommands() -> [Command]? {
         state.withLock { state in
             guard !state.isClosing else { return nil }
             defer {

@@ -193,7 +193,7 @@ extension QueryPlan {
     private static func time(_ text: String) -> WallTime { Timestamp.time(text) ?? WallTime(milliseconds: 0) }
 
     /// Ends one execution of the statement, so that a live query can execute it again.
-    func finishPass() {
+    func reset() {
         cursor.reset()
         for table in tables { table.dropLookups() }
     }

@@ -65,7 +65,7 @@ final class QueryProgress {
     }
 
     /// Reports the end of the result. Returns only if a live query must run again.
-    func finishPass() {
+    func reportEndOfPass() {
         report(.passEnded)
         passBytes = 0
     }

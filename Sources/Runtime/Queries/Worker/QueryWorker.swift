@@ -38,8 +38,8 @@ package enum QueryWorker {
             node.send(.prepared(ResultShape(columns: plan.columns, isIncremental: plan.isIncremental)))
             while true {
                 while try plan.cursor.step() { progress.append(try plan.row()) }
-                plan.finishPass()
-                progress.finishPass()
+                plan.reset()
+                progress.reportEndOfPass()
             }
         } catch {
             progress.fail(error)

@@ -100,7 +100,7 @@ extension LoadClient {
     }
 
     /// Reads the handshake response. Returns its length in bytes, or nil if it is incomplete or has status 503.
-    mutating func finishHandshake(_ bytes: UnsafeRawBufferPointer, on index: Int) throws(CommandFailure) -> Int? {
+    mutating func readHandshakeResponse(_ bytes: UnsafeRawBufferPointer, on index: Int) throws(CommandFailure) -> Int? {
         let agreement: ClientHandshake.Agreement?
         do throws(ClientHandshake.Failure) {
             agreement = try connections[index].handshake?.verify(bytes)

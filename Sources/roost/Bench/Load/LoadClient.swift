@@ -181,7 +181,7 @@ struct LoadClient: ~Copyable {
     ) throws(CommandFailure) -> Int {
         var position = 0
         if case .handshaking = connections[index].phase {
-            guard let end = try finishHandshake(bytes, on: index) else { return 0 }
+            guard let end = try readHandshakeResponse(bytes, on: index) else { return 0 }
             position = end
         }
         while connections[index].descriptor >= 0 {
