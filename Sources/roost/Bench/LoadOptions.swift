@@ -5,7 +5,7 @@ import Foundation
 struct LoadOptions: ParsableArguments {
     @OptionGroup var client: ClientOptions
 
-    @Option(help: "The size of a message in bytes, \(Stamp.smallest) to 65536.")
+    @Option(help: "The size of a message in bytes, \(MessageMarker.smallest) to 65536.")
     var size = 128
 
     @Option(help: "How many seconds to measure.")
@@ -43,8 +43,8 @@ struct LoadOptions: ParsableArguments {
     var durability = "disk"
 
     func validate() throws {
-        guard (Stamp.smallest...65_536).contains(size) else {
-            throw ValidationError("--size must be \(Stamp.smallest) to 65536 bytes.")
+        guard (MessageMarker.smallest...65_536).contains(size) else {
+            throw ValidationError("--size must be \(MessageMarker.smallest) to 65536 bytes.")
         }
         for (name, value) in [("seconds", seconds), ("timeout", timeout)] {
             guard (0.1...86_400).contains(value) else { throw ValidationError("--\(name) must be 0.1 to 86400.") }

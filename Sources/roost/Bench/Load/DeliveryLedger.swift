@@ -69,7 +69,7 @@ struct DeliveryLedger {
 
     /// Records a delivery.
     @inline(__always)
-    mutating func delivered(_ found: Stamp.Found, to subscriber: Int, at now: UInt64) {
+    mutating func delivered(_ found: MessageMarker.Found, to subscriber: Int, at now: UInt64) {
         guard found.stream < published.count, found.number < published[found.stream],
             plan.streams[found.stream].topic == plan.topic(of: subscriber)
         else {

@@ -4,7 +4,8 @@ import WebSocket
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
 /// Processing a delivery allocates no memory. The client searches the frame for the `~` that starts each message's
-/// ``Stamp`` (its stream and number), and records the delivery in the ledger. Messages must not be split across frames.
+/// ``MessageMarker`` (its stream and number), and records the delivery in the ledger. Messages must not be split across
+/// frames.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -39,7 +40,7 @@ struct LoadClient: ~Copyable {
     private struct Outgoing {
         let publisher: Int
         var payload: [UInt8]
-        let stampIndex: Int
+        let markerIndex: Int
     }
 
     /// - Parameter window: the maximum number of messages in flight.
@@ -58,9 +59,10 @@ struct LoadClient: ~Copyable {
         let topics = (0..<plan.topics).map { "\(prefix)/\($0)" }
         self.topics = topics
         streams = plan.streams.enumerated().map { index, stream in
-            let message = Stamp.message(stream: index, size: settings.messageSize)
+            let message = MessageMarker.message(stream: index, size: settings.messageSize)
             let payload = settings.wireProtocol.publish(message, to: topics[stream.topic])
-            return Outgoing(publisher: stream.publisher, payload: payload, stampIndex: Stamp.byteIndex(in: payload))
+            return Outgoing(
+                publisher: stream.publisher, payload: payload, markerIndex: MessageMarker.byteIndex(in: payload))
         }
         let publishers = (0..<plan.publishers).map {
             LoadConnection(
@@ -106,7 +108,7 @@ struct LoadClient: ~Copyable {
         guard let number = ledger.next(stream) else { return false }
         nextStream = stream + 1 == streams.count ? 0 : stream + 1
         ledger.publishes(stream, since: since)
-        Stamp.number(number, in: &streams[stream].payload, at: streams[stream].stampIndex)
+        MessageMarker.number(number, in: &streams[stream].payload, at: streams[stream].markerIndex)
         let publisher = streams[stream].publisher
         FrameEncoder.frame(
             settings.wireProtocol.sendsText ? .text : .binary, streams[stream].payload[...], mask: Self.mask,
@@ -224,7 +226,7 @@ struct LoadClient: ~Copyable {
     /// Records all messages in a frame. Returns whether the frame contained any.
     private mutating func deliver(_ payload: UnsafeRawBufferPointer, to subscriber: Int, at now: UInt64) -> Bool {
         var position = 0
-        while let found = Stamp.find(in: payload, from: position, size: settings.messageSize) {
+        while let found = MessageMarker.find(in: payload, from: position, size: settings.messageSize) {
             ledger.delivered(found, to: subscriber, at: now)
             position = found.end
         }

@@ -5,7 +5,7 @@ struct RoomsCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "rooms", abstract: "Publish to many topics in turn, each with a few subscribers.")
 
-    @Option(help: "The number of topics, at most \(Stamp.streamLimit).")
+    @Option(help: "The number of topics, at most \(MessageMarker.streamLimit).")
     var topics = 1_000
 
     @Option(help: "The number of subscribers of each topic.")
@@ -18,8 +18,8 @@ struct RoomsCommand: AsyncParsableCommand {
     @OptionGroup var load: LoadOptions
 
     func validate() throws {
-        guard (1...Stamp.streamLimit).contains(topics) else {
-            throw ValidationError("--topics must be 1 to \(Stamp.streamLimit).")
+        guard (1...MessageMarker.streamLimit).contains(topics) else {
+            throw ValidationError("--topics must be 1 to \(MessageMarker.streamLimit).")
         }
         guard (1...100_000).contains(perTopic) else { throw ValidationError("--per-topic must be 1 to 100000.") }
         try validateConnections(subscribers: topics * perTopic, publishers: publishers)

@@ -3,9 +3,9 @@ import Glibc
 /// The marker in each benchmark message that holds the message's stream index and sequence number.
 ///
 /// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. `SSSS` is the stream index and
-/// `NNNNNNNN` is the sequence number, both in hexadecimal. The tilde makes the stamp easy to find in a frame of any
+/// `NNNNNNNN` is the sequence number, both in hexadecimal. The tilde makes the marker easy to find in a frame of any
 /// protocol.
-enum Stamp {
+enum MessageMarker {
     /// The minimum size of a message: the two quotes, the tilde, twelve digits, one `x`, and the exclamation mark. The
     /// exclamation mark proves that the message is complete.
     static let smallest = 17
@@ -18,7 +18,7 @@ enum Stamp {
 
     /// The template for all messages of a stream.
     static func message(stream: Int, size: Int) -> [UInt8] {
-        precondition(size >= smallest && stream < streamLimit, "the stamp does not fit into the message")
+        precondition(size >= smallest && stream < streamLimit, "the marker does not fit into the message")
         var bytes = [UInt8](repeating: UInt8(ascii: "x"), count: size)
         bytes[0] = UInt8(ascii: "\"")
         bytes[1] = tilde
@@ -31,7 +31,7 @@ enum Stamp {
 
     /// The position of the tilde in the payload of a publish.
     static func byteIndex(in bytes: [UInt8]) -> Int {
-        guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("the payload has no stamp") }
+        guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("the payload has no marker") }
         return byteIndex
     }
 
