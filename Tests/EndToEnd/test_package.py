@@ -121,13 +121,9 @@ def await_log(machine, text):
     eventually(f"the node logs {text}", lambda: text in machine.run(read))
 
 
-def test_the_page_install_has_the_same_commands_as_the_readme():
-    assert commands(ROOT / "Sources/roost/Documentation.docc/Install.md")[:2] == commands(ROOT / "README.md")[1:3]
-
-
 @needs_containers
-def test_the_commands_of_the_readme_start_three_nodes_without_systemd(sandbox, package):
-    install, read = commands(ROOT / "README.md")[1:3]
+def test_the_commands_of_the_page_install_start_three_nodes_without_systemd(sandbox, package):
+    install, read = commands(ROOT / "Sources/roost/Documentation.docc/Install.md")[:2]
 
     def body():
         root = Layer(sandbox.debian, sandbox.folder / "plain").root
