@@ -216,10 +216,10 @@ extension Engine: NodeServices {
 
     private func linkMetrics(_ link: String, _ counters: LinkCounters, unit: String) -> [Metric] {
         [
-            Metric("roost_\(link)_\(unit)_sent_total", .counter, help: "Encrypted \(unit) sent.", counters.sent),
+            Metric("roost_\(link)_\(unit)_sent_total", .counter, help: "Encrypted \(unit) sent.", counters[.sent]),
             Metric(
                 "roost_\(link)_\(unit)_received_total", .counter, help: "Encrypted \(unit) received and verified.",
-                counters.received),
+                counters[.received]),
             Metric(
                 "roost_\(link)_\(unit)_refused_total", .counter,
                 help: "Encrypted \(unit) refused, by reason.",

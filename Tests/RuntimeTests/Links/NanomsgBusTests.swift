@@ -17,8 +17,8 @@ struct NanomsgBusTests {
         }
         #expect(try second.awaitFrames(count, from: first.node) == frames)
         #expect(try first.awaitFrames(count, from: second.node) == frames)
-        try awaitLink("counted") { first.bus.counters.received == UInt64(count) ? () : nil }
-        #expect(first.bus.counters.sent == UInt64(count))
+        try awaitLink("counted") { first.bus.counters[.received] == UInt64(count) ? () : nil }
+        #expect(first.bus.counters[.sent] == UInt64(count))
     }
 
     @Test("opens a new session with a restarted peer, and drops frames of the old one")
@@ -170,7 +170,7 @@ struct NanomsgBusTests {
         try first.events.await("room again") { $0.contains(.writable(stuck.node)) ? () : nil }
         let sent = try awaitLink("all sent") {
             let counters = first.bus.counters
-            return stuck.bus.counters.received + UInt64(frames.count) == counters.sent ? counters.sent : nil
+            return stuck.bus.counters[.received] + UInt64(frames.count) == counters[.sent] ? counters[.sent] : nil
         }
         #expect(stuck.frames(from: first.node).count == Int(sent) - frames.count, "no accepted frame was lost")
     }
@@ -199,7 +199,7 @@ struct NanomsgBusTests {
         let frames = (0..<200).map { [UInt8](repeating: UInt8($0), count: 10_000) }
         first.bus.send(frames.map { (second.node, $0) })
         first.bus.close()
-        #expect(first.bus.counters.sent == 200)
+        #expect(first.bus.counters[.sent] == 200)
         #expect(try second.awaitFrames(frames.count, from: first.node) == frames)
     }
 

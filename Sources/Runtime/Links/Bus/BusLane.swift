@@ -126,8 +126,8 @@ final class BusLane {
             }
             sealed = nil
             released += frame.plaintext
-            counters.sent += 1
-            counters.bytesSent += UInt64(frame.plaintext)
+            counters[.sent] += 1
+            counters[.bytesSent] += UInt64(frame.plaintext)
         }
         return released
     }
@@ -149,7 +149,7 @@ final class BusLane {
             return false
         }
         self.hello = nil
-        counters.hellosSent += 1
+        counters[.hellosSent] += 1
         return true
     }
 

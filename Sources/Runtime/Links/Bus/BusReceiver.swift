@@ -68,8 +68,8 @@ final class BusReceiver {
         case .failure(let reason): counters.drop(reason)
         case .success(let frame):
             port.markAuthenticated(connection, opener.peer.node, inSession: true)
-            counters.received += 1
-            counters.bytesReceived += UInt64(frame.count)
+            counters[.received] += 1
+            counters[.bytesReceived] += UInt64(frame.count)
             events.append(.frame(opener.peer.node, boot: opener.peer.boot, frame))
         }
     }

@@ -117,14 +117,14 @@ final class GossipLoop {
             initialized = length
         }
         guard sealed.withUnsafeBytes({ socket.send($0, to: address) }) else { return counters.drop(.unreachable) }
-        counters.sent += 1
-        counters.bytesSent += UInt64(packet.count)
+        counters[.sent] += 1
+        counters[.bytesSent] += UInt64(packet.count)
     }
 
     private func send(_ hello: LinkHello, to address: GossipAddress) {
         let sealed = helloSealer.seal(hello)
         guard sealed.withUnsafeBytes({ socket.send($0, to: address) }) else { return counters.drop(.unreachable) }
-        counters.hellosSent += 1
+        counters[.hellosSent] += 1
     }
 
     private func receive(_ count: Int, from source: GossipAddress, at now: MonotonicTime) {
@@ -180,8 +180,8 @@ final class GossipLoop {
                 peer.hostPort = source.hostPort
             }
             sessions.heard(LinkEnd(node: peer.node, boot: header.boot))
-            counters.received += 1
-            counters.bytesReceived += UInt64(packet.count)
+            counters[.received] += 1
+            counters[.bytesReceived] += UInt64(packet.count)
             events.append(.packet(peer.node, boot: header.boot, at: peer.hostPort, packet))
         }
     }

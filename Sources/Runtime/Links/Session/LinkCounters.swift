@@ -69,25 +69,35 @@ extension DropReason {
 
 /// Counts the traffic of a link and what it dropped.
 package struct LinkCounters: Sendable, Equatable {
-    /// The number of frames or packets sent, not counting hellos.
-    package var sent: UInt64 = 0
-    /// Received and verified frames or packets.
-    package var received: UInt64 = 0
-    /// Sent bytes, before encryption.
-    package var bytesSent: UInt64 = 0
-    /// Received bytes, after decryption.
-    package var bytesReceived: UInt64 = 0
-    /// The number of handshake messages (hellos) sent, including answers to other nodes' hellos.
-    package var hellosSent: UInt64 = 0
+    package enum Counter: Int {
+        /// Sent frames or packets, not counting hellos.
+        case sent
+        /// Received and verified frames or packets.
+        case received
+        /// Sent bytes, before encryption.
+        case bytesSent
+        /// Received bytes, after decryption.
+        case bytesReceived
+        /// Sent handshake messages (hellos), including answers to other nodes' hellos.
+        case hellosSent
+    }
+
+    /// Has room for eight counters. The links create new counters for each batch of frames, and an array would cost an
+    /// allocation each time.
+    private var counts = SIMD8<UInt64>.zero
     /// The latest reason for a drop; nil if nothing was dropped.
     package private(set) var lastReason: DropReason?
     private var drops = Self.noDrops
 
-    /// The initial value of `drops`. The links create new counters for each batch of frames, and sharing this array
-    /// saves an allocation each time.
+    /// The initial value of `drops`. All counters share this array until they count a drop.
     private static let noDrops = [UInt64](repeating: 0, count: DropReason.allCases.count)
 
     package init() {}
+
+    package subscript(counter: Counter) -> UInt64 {
+        get { counts[counter.rawValue] }
+        set { counts[counter.rawValue] = newValue }
+    }
 
     /// The number of drops for this reason.
     package subscript(reason: DropReason) -> UInt64 { drops[reason.rawValue] }
@@ -102,11 +112,7 @@ package struct LinkCounters: Sendable, Equatable {
 
     /// Adds other counters.
     package mutating func add(_ other: LinkCounters) {
-        sent += other.sent
-        received += other.received
-        bytesSent += other.bytesSent
-        bytesReceived += other.bytesReceived
-        hellosSent += other.hellosSent
+        counts &+= other.counts
         guard other.lastReason != nil else { return }
         for reason in DropReason.allCases { drops[reason.rawValue] += other.drops[reason.rawValue] }
         lastReason = other.lastReason
