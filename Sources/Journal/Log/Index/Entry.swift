@@ -1,8 +1,8 @@
 import Model
 
 /// The index entry of a retained message.
-struct Entry: Sendable {
-    let sequence: UInt64
+package struct Entry: Sendable {
+    package let sequence: UInt64
     var time: HybridTime
     let offset: UInt64
     /// When the message expires, in milliseconds since 1970; `Int64.max` if the message never expires.
@@ -10,18 +10,20 @@ struct Entry: Sendable {
     /// The number of the segment that contains the message; 0 for a message in memory.
     let segment: UInt32
     /// The position of the message's frame in the segment file. It changes when the segment is rewritten.
-    var position: UInt32
+    package var position: UInt32
     /// The size of the frame; for a message in memory, the size of its payload.
     var size: UInt32
     let payloadSize: UInt32
-    var flags: Flags
+    package var flags: Flags
 
-    struct Flags: OptionSet, Sendable {
-        let rawValue: UInt8
+    package struct Flags: OptionSet, Sendable {
+        package let rawValue: UInt8
+
+        package init(rawValue: UInt8) { self.rawValue = rawValue }
         /// The topic has stored this message more than once, for example because the publisher retried.
         static let hasCopies = Flags(rawValue: 1)
         /// A duplicate of this message has an earlier timestamp. History and queue groups use the duplicate instead.
-        static let hiddenFromHistory = Flags(rawValue: 2)
+        package static let hiddenFromHistory = Flags(rawValue: 2)
         /// A duplicate of this message arrived earlier on this node. Subscribers receive the duplicate instead.
         static let hiddenFromSubscribers = Flags(rawValue: 4)
         /// The time to live has passed. The message no longer counts towards the `liveBytes` of its segment.
@@ -56,20 +58,20 @@ extension Entry: Packable {
 
     /// The ranges that an entry's columns must be in when the entry is read from a file. Only the sequence number, the
     /// offset, and the 32-bit and 8-bit fields are checked.
-    static let validColumns: [ValidColumn] =
+    package static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }
 
     // The fields, arranged to compress well. The time is split into milliseconds and a counter, which is usually small.
     // The frame size is stored as its difference from the payload size, because this difference hardly varies.
-    var columns: Columns {
+    package var columns: Columns {
         [
             sequence, time.rawValue >> 16, time.rawValue & 0xFFFF, offset, Self.column(ofExpiry: expiry),
             UInt64(segment), UInt64(position), UInt64(size &- payloadSize), UInt64(payloadSize), UInt64(flags.rawValue),
         ]
     }
 
-    init(columns: Columns) {
+    package init(columns: Columns) {
         self.init(
             sequence: columns[0], time: HybridTime(rawValue: columns[1] << 16 | columns[2]), offset: columns[3],
             expiry: Int64(bitPattern: columns[4]) ^ .min, segment: UInt32(columns[5]), position: UInt32(columns[6]),

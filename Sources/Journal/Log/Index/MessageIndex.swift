@@ -1,12 +1,12 @@
 import Model
 
 /// The retained messages of one topic, by partition. A topic that is deleted and created again gets a new index.
-struct MessageIndex: Sendable {
+package struct MessageIndex: Sendable {
     private(set) var partitions = SmallArray<PartitionIndex>()
     /// The number of retained messages.
-    private(set) var count = 0
+    package private(set) var count = 0
     /// The total payload size of the retained messages, in bytes.
-    private(set) var bytes: UInt64 = 0
+    package private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
     /// Rarely used fields. To save memory, topics start out sharing one `Extras` value, which comes from
@@ -38,11 +38,15 @@ struct MessageIndex: Sendable {
     var byteCount: Int { partitions.reduce(duplicates.byteCount) { $0 + $1.byteCount } }
 
     /// How copies of a message are recognized.
-    struct Deduplication: Sendable {
+    package struct Deduplication: Sendable {
         /// The duplicate window: the longest time between two messages that still count as copies.
         let window: Duration
         /// The secret for the hashes of message keys.
-        var secret = SipHash.Key.ofProcess
+        var secret: SipHash.Key
+
+        package init(window: Duration, secret: SipHash.Key = .ofProcess) {
+            (self.window, self.secret) = (window, secret)
+        }
     }
 
     private var window: Duration { deduplication.window }
@@ -131,7 +135,7 @@ struct MessageIndex: Sendable {
     }
 
     /// Adds a message to the index after it was appended to the log. Returns false if it is already in the index.
-    mutating func append(
+    package mutating func append(
         _ message: Message, of record: Record, sequence: UInt64, segment: UInt32, position: Int, size: Int,
         holeAfter: UInt64?
     ) -> Bool {
@@ -286,7 +290,7 @@ struct MessageIndex: Sendable {
     }
 
     /// The entry with this offset, even if it is damaged.
-    func entry(of partition: Partition, offset: UInt64) -> Entry? {
+    package func entry(of partition: Partition, offset: UInt64) -> Entry? {
         guard let number = self.number(known: partition) else { return nil }
         let index = partitions[number].firstIndex { $0.offset >= offset }
         guard index < partitions[number].count, partitions[number][index].offset == offset else { return nil }
@@ -302,7 +306,7 @@ struct MessageIndex: Sendable {
     }
 
     /// Drops the oldest message as long as `isExcessive` returns true. Messages are ordered by time, then by origin.
-    mutating func dropOldest(into dropped: inout [Entry], while isExcessive: (MessageIndex, Entry) -> Bool) {
+    package mutating func dropOldest(into dropped: inout [Entry], while isExcessive: (MessageIndex, Entry) -> Bool) {
         while let number = oldestPartition(), isExcessive(self, partitions[number][0]) {
             dropFirst(of: number, into: &dropped)
         }
@@ -349,7 +353,7 @@ struct MessageIndex: Sendable {
     }
 
     /// Marks newly expired messages and returns their entries.
-    mutating func expire(at now: WallTime) -> [Entry] {
+    package mutating func expire(at now: WallTime) -> [Entry] {
         guard expiring > 0 else { return [] }
         var expired: [Entry] = []
         for number in partitions.indices {
@@ -408,7 +412,7 @@ struct MessageIndex: Sendable {
 
     /// Whether compaction has work to do in this topic: expiring messages, dropping old versions of rows, or removing
     /// the ids of dropped messages.
-    var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
+    package var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }
 
@@ -437,7 +441,7 @@ struct MessageIndex: Sendable {
 
 extension MessageIndex {
     /// Encodes the index. ``init(from:empty:)`` reads it.
-    func encode(into writer: inout ByteWriter) {
+    package func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(partitions.count))
         for partition in partitions { partition.encode(into: &writer) }
         for number in [UInt64(count), bytes, UInt64(expiring)] { writer.varint(number) }
@@ -445,7 +449,7 @@ extension MessageIndex {
         rows.encode(into: &writer)
     }
 
-    init(from reader: inout ByteReader, empty: MessageIndex) throws(FormatError) {
+    package init(from reader: inout ByteReader, empty: MessageIndex) throws(FormatError) {
         self = empty
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             restore(try PartitionIndex(from: &reader))

@@ -4,33 +4,33 @@ import Model
 ///
 /// A node can have a great number of topics that never got a second message. The index of such a topic is stored as a
 /// ``SingleMessage``, which takes a quarter of the memory. Callers always see a ``MessageIndex``.
-struct MessageIndexes: Sequence, Sendable {
+package struct MessageIndexes: Sequence, Sendable {
     /// The index that every disk topic starts with. To save memory, all topics share it until their first change (copy
     /// on write).
-    let empty: MessageIndex
+    package let empty: MessageIndex
     // Each topic is either in `singles` or in `full`, never in both.
     private var singles = CompactDictionary<TopicGeneration, SingleMessage>()
     private var full = CompactDictionary<TopicGeneration, MessageIndex>()
 
-    init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
+    package init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
 
     var keys: [TopicGeneration] { full.keys + singles.keys }
     var values: some Sequence<MessageIndex> { lazy.map(\.value) }
 
     /// The topics in which compaction has work to do. A single message never needs such work.
-    var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
+    package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
     /// The approximate memory of each topic's index, in bytes. The compact indexes of single messages are left out.
-    var byteCounts: [(topic: TopicName, bytes: Int)] { full.map { ($0.key.name, $0.value.byteCount) } }
+    package var byteCounts: [(topic: TopicName, bytes: Int)] { full.map { ($0.key.name, $0.value.byteCount) } }
 
-    func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
+    package func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
         var (fullOnes, singleOnes) = (full.makeIterator(), singles.makeIterator())
         return AnyIterator {
             fullOnes.next() ?? singleOnes.next().map { (key: $0.key, value: expanded($0.value, of: $0.key)) }
         }
     }
 
-    subscript(key: TopicGeneration) -> MessageIndex? {
+    package subscript(key: TopicGeneration) -> MessageIndex? {
         get { full[key] ?? singles[key].map { expanded($0, of: key) } }
         _modify {
             if full.index(forKey: key) != nil {
@@ -53,7 +53,7 @@ struct MessageIndexes: Sequence, Sendable {
     ///
     /// If the topic has the compact index of a single message, this method converts it to the full form, which uses
     /// more memory. So call the method only for a topic that is likely to grow.
-    mutating func position(of key: TopicGeneration) -> Int? {
+    package mutating func position(of key: TopicGeneration) -> Int? {
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }
         full[key] = expanded(single, of: key)
@@ -65,12 +65,12 @@ struct MessageIndexes: Sequence, Sendable {
         @inline(__always) _modify { yield &full[valueAt: position] }
     }
 
-    mutating func removeValue(forKey key: TopicGeneration) -> MessageIndex? {
+    package mutating func removeValue(forKey key: TopicGeneration) -> MessageIndex? {
         full.removeValue(forKey: key) ?? singles.removeValue(forKey: key).map { expanded($0, of: key) }
     }
 
     /// Stores every index in its smallest form.
-    mutating func shrinkAll() {
+    package mutating func shrinkAll() {
         for key in full.keys { shrink(key) }
     }
 
