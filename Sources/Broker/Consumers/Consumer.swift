@@ -5,7 +5,7 @@ import Model
 ///
 /// This is a class, so that a method can change the consumer and the rest of the shard at the same time. With a struct
 /// stored in the shard, that would be an overlapping access. Only ``Consumers`` keeps a lasting reference to it.
-final class Consumer {
+package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
@@ -39,7 +39,7 @@ final class Consumer {
     /// group's dispatcher.
     var reportedPrincipal: Principal?
 
-    init(
+    package init(
         _ key: ConsumerKey, at address: ConsumerAddress, options: ConsumerOptions,
         client: (ConnectionID, RequestReference)?
     ) {
@@ -49,7 +49,7 @@ final class Consumer {
         saves = ConsumerSaves(of: address.id, isEnabled: options.expiry > .zero)
     }
 
-    var id: ConsumerID { address.id }
+    package var id: ConsumerID { address.id }
 
     /// The approximate memory of the consumer in bytes, including messages that other connections share.
     var byteCount: Int { window.byteCount + subscriptions.count * 512 + (reader.cursors.count + steps.count) * 256 }

@@ -8,6 +8,8 @@ package struct ConsumerAddress: Hashable, Sendable {
     let origin: Origin
     let loop: Int
     let id: ConsumerID
+
+    package init(origin: Origin, loop: Int, id: ConsumerID) { (self.origin, self.loop, self.id) = (origin, loop, id) }
 }
 
 /// A message between a consumer and the ``ConsumerDirectory`` on the same node. These messages never leave the node, so
@@ -44,6 +46,14 @@ package enum DirectoryMessage: Sendable {
         let will: StoredWill?
         /// The client's rights; nil for a group.
         let rights: ConsumerRights?
+
+        package init(
+            address: ConsumerAddress, account: String, isAdmin: Bool, resumes: Bool, expiry: Duration,
+            will: StoredWill?, rights: ConsumerRights?
+        ) {
+            (self.address, self.account, self.isAdmin) = (address, account, isAdmin)
+            (self.resumes, self.expiry, self.will, self.rights) = (resumes, expiry, will, rights)
+        }
     }
 }
 

@@ -9,9 +9,9 @@ package struct Consumers {
     /// require sorting.
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
-    private(set) var filterCount = 0
+    package private(set) var filterCount = 0
     /// How many of these filters have a wildcard.
-    private(set) var wildcardCount = 0
+    package private(set) var wildcardCount = 0
     /// The last result of ``receivers(ofMessageIn:)``; nil after the consumers or their filters have changed.
     private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
     private(set) var shapes = ShapesOfUsers()
@@ -24,11 +24,11 @@ package struct Consumers {
     /// Whether any consumer has a filter. If so, the caller must offer new messages to the consumers.
     var hasFilters: Bool { filterCount > 0 }
 
-    subscript(id: ConsumerID) -> Consumer? { all[id] }
+    package subscript(id: ConsumerID) -> Consumer? { all[id] }
 
-    subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
+    package subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
 
-    mutating func insert(_ consumer: Consumer) {
+    package mutating func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer
         lastReceivers = nil
         if let client = consumer.client {
@@ -42,7 +42,7 @@ package struct Consumers {
     ///
     /// - Parameter delay: used only if the consumer is a group's dispatcher. After this delay, the loop checks whether
     ///   it must open the dispatcher again.
-    mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
+    package mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         lastReceivers = nil
         if let client = consumer.client { ofConnections[client.connection] = nil }
@@ -50,7 +50,7 @@ package struct Consumers {
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
     }
 
-    mutating func add(_ filter: TopicFilter, of consumer: Consumer) {
+    package mutating func add(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.append(consumer.id) }
         lastReceivers = nil
         shapes.insert(filter, of: consumer.key)
@@ -59,7 +59,7 @@ package struct Consumers {
         countsOfFilters[filter, default: 0] += 1
     }
 
-    mutating func remove(_ filter: TopicFilter, of consumer: Consumer) {
+    package mutating func remove(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.remove(consumer.id) }
         lastReceivers = nil
         shapes.remove(filter, of: consumer.key)
@@ -70,7 +70,7 @@ package struct Consumers {
 
     /// The number of subscriptions that match each topic. To bound the work, the method checks at most `limit` topic
     /// names against wildcards. The counts can therefore miss some wildcard subscriptions.
-    func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
+    package func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
         var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
         for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
             let portion = topics.portion(matching: filter, after: nil, limit: left)
@@ -86,7 +86,7 @@ package struct Consumers {
     }
 
     /// Like ``reading(_:)``, but caches the last result, because consecutive messages often have the same topic.
-    mutating func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
+    package mutating func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
         if let lastReceivers, lastReceivers.topic == topic { return lastReceivers.consumers }
         let found = reading(topic)
         lastReceivers = (topic, found)

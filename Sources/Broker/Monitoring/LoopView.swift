@@ -7,7 +7,7 @@ import Model
 ///
 /// Do not store a view. It shares copy-on-write storage with the loop's state, so changing that state while the view
 /// exists would copy it.
-struct LoopView {
+package struct LoopView {
     /// How many subscribers of a message are reported individually.
     static let subscriberLimit = 20
 
@@ -21,6 +21,22 @@ struct LoopView {
     let consumers: Consumers
     /// Whether a message is hidden from a session, even though the session has permission to read the topic.
     let isHidden: (Sequenced, Message, SessionIndex) -> Bool
+
+    package init(
+        location: ShardLocation, access: AccessPolicy, peers: Peers, sessions: Sessions, topics: Topics,
+        subscriptions: Subscriptions, memberships: GroupMemberships, consumers: Consumers,
+        isHidden: @escaping (Sequenced, Message, SessionIndex) -> Bool
+    ) {
+        self.location = location
+        self.access = access
+        self.peers = peers
+        self.sessions = sessions
+        self.topics = topics
+        self.subscriptions = subscriptions
+        self.memberships = memberships
+        self.consumers = consumers
+        self.isHidden = isHidden
+    }
 
     func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client { location.client(sessions[sessionIndex]) }
 

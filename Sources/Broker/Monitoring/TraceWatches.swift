@@ -4,7 +4,7 @@ import Model
 /// the reports.
 ///
 /// With no active trace, each message costs one check of an empty list.
-struct TraceWatches {
+package struct TraceWatches {
     /// The maximum number of traces for which a loop reports events. Requests for further traces are ignored.
     private static let watchLimit = 64
     /// How long a loop keeps reporting for a trace after the last ``TraceOrder``. If no new one arrives in this time,
@@ -43,13 +43,13 @@ struct TraceWatches {
         }
     }
 
-    init(location: ShardLocation) { self.location = location }
+    package init(location: ShardLocation) { self.location = location }
 
     /// Whether no trace needs events from this loop.
-    var isEmpty: Bool { watches.isEmpty }
+    package var isEmpty: Bool { watches.isEmpty }
 
     /// Whether any trace covers the messages of a topic.
-    func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
+    package func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
 
     /// The earliest time at which a trace expires if no new ``TraceOrder`` renews it.
     private var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
@@ -78,7 +78,7 @@ struct TraceWatches {
 
     /// Handles a request to report events for a trace. If `order.explains` is true, also reports whether the topic's
     /// subscribers currently receive its messages.
-    mutating func watch(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
+    package mutating func watch(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         if order.isForNode {
             var own = order
             own.isForNode = false
@@ -95,7 +95,7 @@ struct TraceWatches {
     }
 
     /// Stops reporting for the traces that were not renewed in time.
-    mutating func endExpiredOrders(_ turn: inout Turn) {
+    package mutating func endExpiredOrders(_ turn: inout Turn) {
         let now = turn.now.monotonic
         watches.removeAll { $0.end <= now }
         turn.schedule(.traceOrders, at: nextEnd)
@@ -164,7 +164,7 @@ struct TraceWatches {
     }
 
     /// Remembers that a subscription was refused, and reports it to traces.
-    mutating func noteRefusal(
+    package mutating func noteRefusal(
         of filter: TopicFilter, _ refusal: Refusal, _ session: Session, _ turn: inout Turn
     ) {
         let refused = RefusedSubscription(
@@ -214,7 +214,7 @@ struct TraceWatches {
 
     /// Pings clients to check that they have read their messages. Measures the queued output of clients that do not
     /// answer in time.
-    mutating func receiptsAreDue(_ turn: inout Turn) {
+    package mutating func receiptsAreDue(_ turn: inout Turn) {
         for connection in receipts.unpinged {
             let number = turn.nextNumber()
             receipts.notePing(number, to: connection)
@@ -227,7 +227,7 @@ struct TraceWatches {
     }
 
     /// Handles the result of a `.ping` effect: the client has answered the ping.
-    mutating func pingAnswered(
+    package mutating func pingAnswered(
         _ connection: ConnectionID, _ number: UInt64, _ turn: inout Turn
     ) {
         let passed = receipts.answered(connection, number, at: turn.now.monotonic)
@@ -246,7 +246,7 @@ struct TraceWatches {
     }
 
     /// Handles the result of a `.measureOutput` effect: how much output is queued for a client.
-    mutating func outputMeasured(
+    package mutating func outputMeasured(
         _ connection: ConnectionID, _ state: OutputState, _ turn: inout Turn
     ) {
         if !state.answersPings, state.waitingBytes == 0 {
@@ -271,7 +271,7 @@ struct TraceWatches {
     }
 
     /// Ends the checks of a connection that is closing.
-    mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+    package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         guard receipts.count > 0 else { return }
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }

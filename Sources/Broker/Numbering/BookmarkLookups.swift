@@ -5,7 +5,7 @@ import Model
 ///
 /// This node first tries to convert the bookmark itself. If it has no exact result, it asks all other nodes. An answer
 /// can lie before the true position but never after it, so the one furthest along in the topic is used.
-struct BookmarkLookups {
+package struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 
     /// The maximum number of concurrent lookups. Further reads are refused, and clients try again.
@@ -13,27 +13,35 @@ struct BookmarkLookups {
     /// How long a lookup waits for other nodes. A timeout is needed because one of them may have just failed.
     private static let timeout = Duration.seconds(1)
 
-    struct Lookup {
+    package struct Lookup {
         let history: NumberedHistory
         let bookmark: Bookmark
         let connection: ConnectionID
         let reference: RequestReference
         /// The best answer so far.
-        var cursor: Cursor?
+        package var cursor: Cursor?
         /// How many other nodes have not answered; nil until they are asked.
         var unanswered: Int?
+
+        package init(
+            history: NumberedHistory, bookmark: Bookmark, connection: ConnectionID, reference: RequestReference
+        ) {
+            (self.history, self.bookmark, self.connection, self.reference) = (history, bookmark, connection, reference)
+        }
     }
 
-    var isFull: Bool { lookups.count >= Self.limit }
+    package init() {}
 
-    mutating func start(_ lookup: Lookup, at location: ShardLocation, _ turn: inout Turn) {
+    package var isFull: Bool { lookups.count >= Self.limit }
+
+    package mutating func start(_ lookup: Lookup, at location: ShardLocation, _ turn: inout Turn) {
         let id = RequestID(origin: location.origin, loop: location.loop, number: turn.nextNumber())
         lookups[id.number] = lookup
         ask([location.origin.node], id, lookup, &turn)
     }
 
     /// Records an answer. Returns the lookup if it is finished.
-    mutating func answered(_ id: RequestID, _ cursor: Cursor?, peers: [NodeID], _ turn: inout Turn) -> Lookup? {
+    package mutating func answered(_ id: RequestID, _ cursor: Cursor?, peers: [NodeID], _ turn: inout Turn) -> Lookup? {
         guard var lookup = lookups[id.number] else { return nil }
         if let cursor, cursor.messageCount >= lookup.cursor?.messageCount ?? 0 { lookup.cursor = cursor }
         let isFirst = lookup.unanswered == nil
@@ -50,7 +58,7 @@ struct BookmarkLookups {
     }
 
     /// Removes and returns a lookup.
-    mutating func remove(_ number: UInt64, _ turn: inout Turn) -> Lookup? {
+    package mutating func remove(_ number: UInt64, _ turn: inout Turn) -> Lookup? {
         turn.cancel(.bookmarkLookup(number))
         return lookups.removeValue(forKey: number)
     }

@@ -2,7 +2,7 @@ import Model
 
 /// Tells the other nodes in which order this loop receives a topic's messages. They need the order to convert this
 /// node's ``Bookmark``s, so it is reported only for topics whose messages are numbered.
-struct OrderReports {
+package struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
     private var reported: Set<TopicName> = []
@@ -17,6 +17,8 @@ struct OrderReports {
     /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
     static let renewalInterval = Duration.seconds(300)
 
+    package init() {}
+
     /// Starts a report with the topic's current offsets, unless a report for the topic is already waiting to be sent.
     mutating func startReport(_ topic: TopicState, _ turn: inout Turn) {
         guard unsent[topic.name]?.generation != topic.definition.generation else { return }
@@ -27,7 +29,7 @@ struct OrderReports {
     }
 
     /// Records a message. Call this before the topic's latest offsets (`heads`) are advanced to include the message.
-    mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
+    package mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
         startReport(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)
     }
@@ -43,7 +45,7 @@ struct OrderReports {
 
     /// Sends the waiting reports. Also repeats the reports of at most `limit` topics, so that peers do not forget the
     /// arrival order of those topics.
-    mutating func send(
+    package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
         for name in Array(renewals.prefix(limit)) {
@@ -66,7 +68,7 @@ struct OrderReports {
 /// The orders are kept in two tables, `newer` and `older`. New reports go into `newer`. When `newer` is full or too
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
 /// eventually dropped.
-struct PeerOrders {
+package struct PeerOrders {
     /// The orders of each topic and node, by event loop.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
@@ -82,7 +84,9 @@ struct PeerOrders {
         let issuer: Partition
     }
 
-    mutating func append(
+    package init() {}
+
+    package mutating func append(
         _ report: ArrivalOrder, of topic: TopicName, from issuer: Partition, loop: Int, at now: MonotonicTime
     ) {
         if newerSize > Self.sizeLimit || now - newerSince > Self.ageLimit {
@@ -97,7 +101,7 @@ struct PeerOrders {
     }
 
     /// Returns a cursor that is guaranteed to be at or before the bookmark; nil if none is known.
-    func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
+    package func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
         let key = Key(topic: topic, issuer: bookmark.issuer)
         let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }
         return orders.compactMap { $0.cursor(through: bookmark.number) }.max { $0.messageCount < $1.messageCount }

@@ -15,7 +15,7 @@ package struct Peers {
 
     package init() {}
 
-    struct Change {
+    package struct Change {
         /// Nodes that have become unreachable, sorted.
         let lost: [NodeID]
         /// Nodes that were unreachable before, and have now either become reachable or left the cluster. Sorted.
@@ -31,7 +31,7 @@ package struct Peers {
     /// Whether a node is alive and reachable.
     package func reaches(_ node: NodeID) -> Bool { !unreachable.contains(node) && runs.contains { $0.node == node } }
 
-    mutating func update(_ peers: LivingPeers, at now: Now) -> Change {
+    package mutating func update(_ peers: LivingPeers, at now: Now) -> Change {
         let (lost, recovered) = unreachable.update(Set(peers.unreachable), at: now.monotonic)
         let reached = Set(peers.runs.map(\.node)).subtracting(peers.unreachable)
         for node in Set(runs.map(\.node)).subtracting(reached) where lostSince[node] == nil {

@@ -4,7 +4,7 @@ import Model
 ///
 /// Every loop has a `TopicState` for every topic, so the type must stay small. Data that is needed only while a topic
 /// has readers is kept in `Audience`.
-struct TopicState {
+package struct TopicState {
     var definition: TopicDefinition
     /// nil while nobody on this loop reads the topic.
     private var audience: Boxed<Audience>?

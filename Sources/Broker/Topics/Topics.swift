@@ -74,7 +74,7 @@ package struct Topics {
         _read { yield states[topic.rawValue] }
     }
 
-    subscript(name: TopicName) -> TopicState? { index(of: name).flatMap { states[$0.rawValue] } }
+    package subscript(name: TopicName) -> TopicState? { index(of: name).flatMap { states[$0.rawValue] } }
 
     /// The number of subscribed connections for each topic. Topics without subscribers are left out.
     package var followerCounts: [TopicName: UInt64] {

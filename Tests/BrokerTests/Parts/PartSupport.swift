@@ -73,3 +73,28 @@ extension Words {
         }
     }
 }
+
+extension Turn {
+    /// The peer messages among the effects, with their destinations.
+    var peerMessages: [(message: PeerMessage, node: UInt64, loop: Int)] {
+        effects.compactMap {
+            guard case .peerMessage(let message, let node, let loop) = $0 else { return nil }
+            return (message, node.rawValue, loop)
+        }
+    }
+}
+
+extension Topics {
+    /// Creates streams without messages.
+    init(streams names: [String]) {
+        self.init()
+        let ledger = TestLedger()
+        for name in names {
+            let creation = TopicCreation(
+                name: topic(name), kind: .stream, durability: .disk, owner: "alice", groups: [],
+                settings: TopicSettings())
+            guard case .success(let write) = ledger.createTopic(creation) else { preconditionFailure("\(name) is new") }
+            insert(write.definition, heads: Cursor())
+        }
+    }
+}

@@ -10,7 +10,7 @@ import Model
 /// If a client lacks the rights for a consumer (``ConsumerRights``), the directory leaves that consumer untouched and
 /// redirects the client to a separate consumer. If it refused the client instead, an MQTT client that has lost some
 /// rights could no longer connect with its client id.
-struct ConsumerDirectory {
+package struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
@@ -57,7 +57,7 @@ struct ConsumerDirectory {
         var record: ConsumerRecord
     }
 
-    init(settings: ShardSettings, ledger: any Ledger) {
+    package init(settings: ShardSettings, ledger: any Ledger) {
         self.settings = settings
         self.ledger = ledger
         table = ConsumerTable(settings: settings, ledger: ledger)
@@ -66,7 +66,7 @@ struct ConsumerDirectory {
 
     /// Returns the directory's new writes. Call this after each input to the directory. When one of the writes is
     /// replicated, the shard must notify the consumer at `holder`.
-    mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
+    package mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
         return writes
@@ -87,7 +87,7 @@ struct ConsumerDirectory {
     // MARK: The table
 
     /// Reads the table from the log. No consumer is opened until that is done.
-    mutating func load(_ topics: Topics, _ turn: inout Turn) {
+    package mutating func load(_ topics: Topics, _ turn: inout Turn) {
         reviews.postponeTakeovers(until: turn.now.monotonic + settings.firstTakeover)
         loader = ConsumerTableLoader(settings: settings)
         loader.readNext(topics, &turn)
@@ -170,7 +170,7 @@ struct ConsumerDirectory {
 
     // MARK: Holders
 
-    mutating func open(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
+    package mutating func open(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
         guard chargeOpening(key, request, at: turn.now.monotonic) else {
             return turn.send(.saved(request.address.id, .rateLimited), to: request.address)
         }
@@ -212,8 +212,9 @@ struct ConsumerDirectory {
         if debt > .zero { turn.send(.throttled(holder.address.id, until: now + debt), to: holder.address) }
     }
 
-    mutating func save(_ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot, _ turn: inout Turn)
-    {
+    package mutating func save(
+        _ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot, _ turn: inout Turn
+    ) {
         guard var holder = holders[key], holder.address == address, !isSuperseded(holder) else { return }
         holder.record.snapshot = snapshot
         holder.record.version.revision += 1
@@ -226,7 +227,7 @@ struct ConsumerDirectory {
         }
     }
 
-    mutating func close(
+    package mutating func close(
         _ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot?, expiry: Duration?,
         keepsWill: Bool, _ turn: inout Turn
     ) {
@@ -274,14 +275,14 @@ struct ConsumerDirectory {
 
     // MARK: Claims
 
-    mutating func retryClaim(_ key: ConsumerKey, _ turn: inout Turn) {
+    package mutating func retryClaim(_ key: ConsumerKey, _ turn: inout Turn) {
         claims[key]?.ask(peers, about: key, &turn)
         proceed(key, &turn)
         if claims[key] != nil { turn.schedule(.directory(.claim(key)), at: turn.now.monotonic + ConsumerClaim.retry) }
     }
 
     /// Handles another node's request for the record of a consumer.
-    mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
+    package mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
@@ -308,7 +309,7 @@ struct ConsumerDirectory {
             toDirectoryOf: inquiry.origin)
     }
 
-    mutating func answered(
+    package mutating func answered(
         _ key: ConsumerKey, number: UInt64, by peer: Origin, _ record: ConsumerRecord?, isTaken: Bool,
         _ turn: inout Turn
     ) {
@@ -399,7 +400,7 @@ struct ConsumerDirectory {
 
     // MARK: Wills and expiry
 
-    mutating func peersChanged(_ peers: Peers, _ turn: inout Turn) {
+    package mutating func peersChanged(_ peers: Peers, _ turn: inout Turn) {
         defer { self.peers = peers }
         guard peers.runs != self.peers.runs else { return }
         reviews.postponeTakeovers(until: turn.now.monotonic + settings.takeoverDelay)

@@ -80,11 +80,15 @@ package struct ConsumerSnapshot: Sendable {
     /// messages.
     var groups: [ConsumerKey] = []
     /// An encoded ``ConsumerProgress``; empty for a new consumer.
-    var progress: [UInt8] = []
+    package var progress: [UInt8] = []
+
+    package init(groups: [ConsumerKey] = [], progress: [UInt8] = []) {
+        (self.groups, self.progress) = (groups, progress)
+    }
 }
 
 /// A last will that has passed all checks. Any node can publish it.
-struct StoredWill: Sendable {
+package struct StoredWill: Sendable {
     /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration

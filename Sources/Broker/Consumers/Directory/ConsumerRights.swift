@@ -11,7 +11,7 @@ import Model
 ///
 /// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
 /// is usually enough.
-struct ConsumerRights: Equatable, Sendable {
+package struct ConsumerRights: Equatable, Sendable {
     /// The token's `topics` claim in encoded form; empty if the token has none.
     let encoded: [UInt8]
 

@@ -1,0 +1,139 @@
+import Broker
+import Model
+import Testing
+
+private let key = ConsumerKey.exclusive(user: [1], name: [2])
+
+/// The directories of a cluster, which all know one consumer. Their tables are not replicated.
+private final class Directories {
+    var time = Duration.zero
+    /// If true, the messages between the nodes are lost.
+    var isPartitioned = false
+    private var directories: [UInt64: ConsumerDirectory] = [:]
+    private var told: [String] = []
+
+    init(nodes: UInt64, isLoaded: Bool = true) {
+        for node in 1...nodes {
+            let ledger = TestLedger(home: TestLedger.origin(node))
+            ledger.memberCount = Int(nodes)
+            directories[node] = ConsumerDirectory(settings: ShardSettings(), ledger: ledger)
+            var peers = Peers()
+            _ = peers.update(
+                LivingPeers(runs: (1...nodes).filter { $0 != node }.map(TestLedger.origin)), at: Turn().now)
+            run(on: node) { $0.peersChanged(peers, &$1) }
+            if isLoaded { run(on: node) { $0.load(Topics(), &$1) } }
+        }
+    }
+
+    /// Gives a directory an input, and delivers the messages that it causes. Returns what the holders were told.
+    /// `stored` means that the directory waits for a write to be replicated before it confirms.
+    @discardableResult
+    func run(on node: UInt64, _ input: (inout ConsumerDirectory, inout Turn) -> Void) -> [String] {
+        told = []
+        apply(on: node, input)
+        return told
+    }
+
+    @discardableResult
+    func open(_ id: ConsumerID, on node: UInt64 = 1, resumes: Bool = true, expiry: Duration = .seconds(60)) -> [String]
+    {
+        let request = DirectoryMessage.OpenRequest(
+            address: address(id, node), account: "alice", isAdmin: false, resumes: resumes, expiry: expiry, will: nil,
+            rights: nil)
+        return run(on: node) { $0.open(key, request, &$1) }
+    }
+
+    func save(_ id: ConsumerID, progress: UInt8) -> [String] {
+        run(on: 1) { $0.save(key, address(id, 1), ConsumerSnapshot(progress: [progress]), &$1) }
+    }
+
+    /// Closes the consumer on node 1.
+    @discardableResult
+    func close(_ id: ConsumerID, progress: UInt8?) -> [String] {
+        let snapshot = progress.map { ConsumerSnapshot(progress: [$0]) }
+        return run(on: 1) { $0.close(key, address(id, 1), snapshot, expiry: nil, keepsWill: false, &$1) }
+    }
+
+    private func address(_ id: ConsumerID, _ node: UInt64) -> ConsumerAddress {
+        ConsumerAddress(origin: TestLedger.origin(node), loop: 0, id: id)
+    }
+
+    private func apply(on node: UInt64, _ input: (inout ConsumerDirectory, inout Turn) -> Void) {
+        var turn = Turn(after: time)
+        input(&directories[node]!, &turn)
+        let writes = directories[node]!.drainWrites(&turn)
+        for (message, receiver, _) in turn.peerMessages {
+            switch message {
+            case .directory(.granted(let id, _, let snapshot)):
+                told.append(snapshot.map { "\(id) resumes \($0.progress)" } ?? "\(id) starts")
+            case .directory(.saved(let id, let refusal)): told.append("\(id) \(refusal == nil ? "ready" : "refused")")
+            case .directory(.evicted(let id)): told.append("\(id) evicted")
+            case .consumer where isPartitioned: break
+            case .consumer(.inquiry(let key, let inquiry, _)): apply(on: receiver) { $0.inquired(key, inquiry, &$1) }
+            case .consumer(.answer(let key, let number, let peer, let record, let isTaken)):
+                apply(on: receiver) { $0.answered(key, number: number, by: peer, record, isTaken: isTaken, &$1) }
+            default: Issue.record("unexpected message: \(message)")
+            }
+        }
+        told += writes.map { _ in "stored" }
+    }
+}
+
+@Suite("The consumer directory")
+struct ConsumerDirectoryTests {
+    @Test("opens no consumer before it has loaded its table")
+    func loading() {
+        let cluster = Directories(nodes: 1, isLoaded: false)
+        #expect(cluster.open(1) == [])
+        let told = cluster.run(on: 1) { $0.load(Topics(), &$1) }
+        #expect(told == ["1 starts", "stored"])
+    }
+
+    @Test("hands a consumer over only after its holder has closed it, with the final progress", arguments: [1, 2])
+    func handover(to node: UInt64) {
+        let cluster = Directories(nodes: 3)
+        #expect(cluster.open(1) == ["1 starts", "stored"])
+        #expect(cluster.open(2, on: node) == ["1 evicted"])
+        #expect(cluster.close(1, progress: 7) == ["2 resumes [7]", "stored"])
+    }
+
+    @Test("ignores the saves and the close of a former holder")
+    func formerHolder() {
+        let cluster = Directories(nodes: 1)
+        cluster.open(1)
+        cluster.close(1, progress: 1)
+        cluster.open(2)
+        #expect(cluster.save(2, progress: 2) == ["stored"])
+        #expect(cluster.save(1, progress: 9) == [])
+        cluster.close(1, progress: 9)
+        #expect(cluster.open(3) == ["2 evicted"])
+        #expect(cluster.close(2, progress: nil) == ["3 resumes [2]", "stored"])
+    }
+
+    @Test("forgets the progress when the consumer expires, or when the client does not resume")
+    func forgetting() {
+        func reopen(after time: Duration, resumes: Bool) -> String? {
+            let cluster = Directories(nodes: 1)
+            cluster.open(1, expiry: .seconds(60))
+            cluster.close(1, progress: 7)
+            cluster.time = time
+            return cluster.open(2, resumes: resumes).first
+        }
+        #expect(reopen(after: .seconds(59), resumes: true) == "2 resumes [7]")
+        #expect(reopen(after: .seconds(60), resumes: true) == "2 starts")
+        #expect(reopen(after: .zero, resumes: false) == "2 starts")
+    }
+
+    @Test("opens a consumer without a majority only if nothing must be stored")
+    func minority() {
+        func open(expiry: Duration) -> [String] {
+            let cluster = Directories(nodes: 3)
+            cluster.isPartitioned = true
+            #expect(cluster.open(1, expiry: expiry) == [])
+            cluster.time = .seconds(5)
+            return cluster.run(on: 1) { $0.retryClaim(key, &$1) }
+        }
+        #expect(open(expiry: .seconds(60)) == ["1 refused"])
+        #expect(open(expiry: .zero) == ["1 starts", "1 ready"])
+    }
+}

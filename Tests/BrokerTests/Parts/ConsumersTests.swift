@@ -1,0 +1,72 @@
+import Broker
+import Model
+import Testing
+
+@Suite("The consumers of a loop")
+struct ConsumersPartTests {
+    private var consumers = Consumers()
+
+    /// Adds a consumer whose connection has the same number as its id.
+    @discardableResult
+    private mutating func add(_ id: UInt8, reading filters: String...) -> Consumer {
+        let consumer = Consumer(
+            .exclusive(user: [], name: [id]),
+            at: ConsumerAddress(origin: TestLedger.origin(1), loop: 0, id: ConsumerID(id)),
+            options: ConsumerOptions(name: "c\(id)", resumes: false, expiry: .zero, window: 1),
+            client: (.number(UInt32(id)), .named("open")))
+        consumers.insert(consumer)
+        for text in filters { consumers.add(filter(text), of: consumer) }
+        return consumer
+    }
+
+    private mutating func receivers(_ name: String) -> [ConsumerID] {
+        consumers.receivers(ofMessageIn: topic(name)).map(\.id).sorted()
+    }
+
+    @Test("are found by their id and their connection until they are removed")
+    mutating func lookup() {
+        let first = add(1)
+        add(2)
+        #expect(consumers[first.id]?.id == 1 && consumers[ConnectionID.number(1)]?.id == 1)
+        var turn = Turn()
+        consumers.remove(first, reopenDispatcherAfter: .zero, &turn)
+        #expect(consumers[first.id] == nil && consumers[ConnectionID.number(1)] == nil)
+        #expect(consumers[ConnectionID.number(2)]?.id == 2)
+    }
+
+    @Test("receive a message once, even if several of their filters match")
+    mutating func overlap() {
+        add(1, reading: "a/b", "a/+", "#")
+        add(2, reading: "a/+")
+        add(3, reading: "c")
+        let found = [receivers("a/b"), receivers("c"), receivers("d")]
+        #expect(found == [[1, 2], [1, 3], [1]])
+    }
+
+    @Test("notice each change between two messages of the same topic")
+    mutating func changes() {
+        let (first, second) = (add(1, reading: "a"), add(2))
+        var found = [receivers("a")]
+        consumers.add(filter("+"), of: second)
+        found.append(receivers("a"))
+        consumers.remove(filter("a"), of: first)
+        found.append(receivers("a"))
+        var turn = Turn()
+        consumers.remove(second, reopenDispatcherAfter: .zero, &turn)
+        found.append(receivers("a"))
+        #expect(found == [[1], [1, 2], [2], []])
+    }
+
+    @Test("count their subscriptions for each topic, and skip only wildcards when the work is limited")
+    mutating func counts() {
+        let topics = Topics(streams: ["a/b", "a/c", "d"])
+        let first = add(1, reading: "a/b", "a/+")
+        add(2, reading: "a/+", "missing")
+        #expect(consumers.filterCount == 4 && consumers.wildcardCount == 2)
+        #expect(consumers.counts(among: topics, limit: 100) == [topic("a/b"): 3, topic("a/c"): 2])
+        #expect(consumers.counts(among: topics, limit: 0) == [topic("a/b"): 1])
+        consumers.remove(filter("a/+"), of: first)
+        #expect(consumers.filterCount == 3 && consumers.wildcardCount == 1)
+        #expect(consumers.counts(among: topics, limit: 100) == [topic("a/b"): 2, topic("a/c"): 1])
+    }
+}
