@@ -24,6 +24,9 @@ package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame that contains the ID of its subscription (``BranchForm``). The message is encoded once, and
     /// then wrapped in each subscription's own prefix and suffix. If two subscriptions have the same prefix, suffix and
     /// compression, they share the whole frame.
+    ///
+    /// The prefix and suffix are not part of this case, because clients choose their subscription IDs. Each new ID
+    /// would add an entry to ``FrontLoop/forms``, which is limited in size and never shrinks.
     case branch
 
     /// The index of an encoding in ``FrontLoop/forms``.
