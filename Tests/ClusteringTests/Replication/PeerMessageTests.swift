@@ -44,6 +44,25 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages == (0..<100).map { "\($0)" } && bench.left.lost.isEmpty)
     }
 
+    @Test("do not hold back a record until a flood of them has ended")
+    func flood() throws {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 2 * LaneFrame.targetBytes
+        var bench = bench(settings)
+        let message = envelope(String(repeating: "x", count: LaneFrame.targetBytes), to: bench.right.id)
+        for _ in 0..<30 { bench.left.act { $0.route(message, in: &$1) } }
+        let topic = try TopicName("vault")
+        bench.left.write {
+            _ = $0.create(
+                topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: .init(), at: $1, into: &$2)
+        }
+        for _ in 0..<4 {
+            bench.deliverRight()
+            bench.deliverLeft()
+        }
+        #expect(bench.right.ledger.registry.entries[topic] != nil && bench.right.peerMessages.count < 30)
+    }
+
     @Test("are returned if the peer is unknown, unreachable or too old, or if the buffer is full")
     func lost() {
         var settings = ReplicationSettings()

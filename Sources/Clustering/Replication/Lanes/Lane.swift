@@ -33,6 +33,8 @@ struct Lane {
     var isSilent = false
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
+    /// Whether peer messages filled the last frame, so that it had no room for records.
+    private var isFilledByPeerMessages = false
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit.
     private(set) var lastCredit: MonotonicTime
@@ -190,8 +192,16 @@ struct Lane {
             taken += 1
         }
         if taken > 0 { control.removeFirst(taken) }
-        if control.isEmpty { peerMessages.fill(&body) }
+        // Peer messages normally go before records. But a flood of them must not stop replication. So after a frame
+        // that they have filled, the records go first.
+        let recordsGoFirst = isFilledByPeerMessages
+        isFilledByPeerMessages = false
+        if !recordsGoFirst, !body.isFull {
+            peerMessages.fill(&body)
+            isFilledByPeerMessages = body.isFull
+        }
         if push.fill(&body, from: tail, interest: &interest) { window.passedOver(through: push.through) }
+        if recordsGoFirst, control.isEmpty { peerMessages.fill(&body) }
     }
 
     /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.
