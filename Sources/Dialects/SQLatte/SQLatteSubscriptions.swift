@@ -31,17 +31,19 @@ struct SQLatteSubscriptions {
 
     /// Adds event types.
     mutating func add(_ names: [String]) throws(Refusal) -> [DialectStep] {
-        let wanted = events + names.filter { !events.contains($0) }
+        let known = Set(events)
+        let wanted = events + names.filter { !known.contains($0) }
         guard wanted.count <= SQLatteRequests.eventLimit else { throw .subscriptionLimit(SQLatteRequests.eventLimit) }
         return try change(to: wanted, "subscribe", saying: SQLatteReplies.eventTypes("subscribed", wanted))
     }
 
     /// Removes event types.
     mutating func remove(_ names: [String]) throws(Refusal) -> [DialectStep] {
-        if let unknown = names.first(where: { !events.contains($0) }) {
+        let (known, removed) = (Set(events), Set(names))
+        if let unknown = names.first(where: { !known.contains($0) }) {
             throw .invalidMessage("you are not subscribed to \"\(unknown)\"")
         }
-        let wanted = events.filter { !names.contains($0) }
+        let wanted = events.filter { !removed.contains($0) }
         return try change(to: wanted, "unsubscribe", saying: SQLatteReplies.eventTypes("unsubscribed", wanted))
     }
 
