@@ -136,10 +136,9 @@ package enum DialectTable {
 
     /// Whether a path matches a pattern, in which `*` stands for one non-empty segment.
     static func isPath(_ path: String, _ pattern: String) -> Bool {
-        let (found, wanted) = (
-            path.split(separator: "/", omittingEmptySubsequences: false),
-            pattern.split(separator: "/", omittingEmptySubsequences: false)
-        )
+        let wanted = pattern.split(separator: "/", omittingEmptySubsequences: false)
+        // A client can send thousands of segments. One more than the pattern has is enough to reject the path.
+        let found = path.split(separator: "/", maxSplits: wanted.count, omittingEmptySubsequences: false)
         return found.count == wanted.count && zip(found, wanted).allSatisfy { $1 == "*" ? !$0.isEmpty : $0 == $1 }
     }
 

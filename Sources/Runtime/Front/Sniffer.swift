@@ -129,8 +129,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
             stopSniffing()
             let lines = loop.settings.headFieldLimit
             guard head.fields.count <= lines else { return refuseHead("\(lines) header lines") }
-            guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }
             func decide() {
+                guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }
                 switch negotiator.decide(request, keepsAlive: false) {
                 case .refuse(let response, _): end(with: response)
                 case .accept(let connection):
