@@ -26,7 +26,8 @@ export function fill(parent, ...children) {
  */
 export function refill(parent, ...children) {
   // Skip this update; the next one comes soon. The button that opened a dialog must stay, to get the focus back.
-  if (parent.matches(":active") || parent.contains(opener) || isSelected(parent)) return;
+  const isPressed = parent.matches(":active") || parent.querySelector(":active"); // by the mouse, or by the space bar
+  if (isPressed || parent.contains(opener) || isSelected(parent)) return;
   const scrolled = [...parent.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
   fill(parent, ...children);
   parent.querySelectorAll(".scroll").forEach((each, index) => (each.scrollLeft = scrolled[index] ?? 0));
