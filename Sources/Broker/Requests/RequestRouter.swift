@@ -394,7 +394,7 @@ package struct RequestRouter {
         clients[participant.connection]!.registrations[name] = true
     }
 
-    /// Unregisters a connection as a responder for a topic, and fails the topic's requests that it has not answered.
+    /// Unregisters a connection as a responder for a topic. The connection's unanswered requests for that topic fail.
     package mutating func unregisterResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
         let (connection, session) = (participant.connection, participant.session)
         guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }

@@ -369,7 +369,7 @@ package struct Replication {
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
     }
 
-    /// The total size, in bytes, of a peer's memory topic records that arrived out of order and are still buffered.
+    /// How many bytes are buffered because records of memory topics arrived out of order from a peer.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.

@@ -77,7 +77,8 @@ package struct ReplicationSettings: Sendable {
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package var fetchTimeout: Duration = .seconds(10)
-    /// The maximum number of partitions per peer for which this node tracks missing messages. If further partitions
+    /// For each peer, this node tracks missing messages in at most this many partitions of memory topics. If further
+    /// partitions
     /// have gaps, their missing messages are reported as lost.
     package var maximumMemoryGaps = 16_384
     /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of

@@ -253,7 +253,7 @@ package struct Sequencer: Sendable {
         return created
     }
 
-    /// Sequences new settings of a topic. A setting that is nil stays as it is.
+    /// Writes a record that changes a topic's settings. A setting that is nil stays as it is.
     ///
     /// - Parameters:
     ///   - known: the definition that the caller used to check permissions, or nil. If the topic's permissions have

@@ -65,7 +65,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicVersions: UInt8 = 11
     /// The first version in which nodes know the spare numbers of ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11
-    /// The first version in which a change to a topic's settings names the topic's owner.
+    /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12
 
     package init(_ range: ClosedRange<UInt8>) {

@@ -20,7 +20,7 @@ package enum WorkerMessage {
 /// The first message to a worker: the query to run.
 struct WorkerAssignment {
     var query: Query
-    /// The name of each topic, and about how many messages it has.
+    /// Each topic's name and approximate number of messages.
     var topics: [(name: String, size: Int)]
     /// The node's query settings. Only the limits on memory and bytes are sent to the worker.
     var settings: QuerySettings

@@ -11,7 +11,7 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
         self.length = length
     }
 
-    /// The location before every segment.
+    /// The start of the log, before the first segment.
     package static let start = LogLocation(segment: 0, length: 0)
 
     package static func < (left: LogLocation, right: LogLocation) -> Bool {

@@ -30,7 +30,8 @@ package struct InputQueue<Connection> {
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
-        // Raise an empty class to the baseline. Otherwise it could save up time while idle, and then starve the others.
+        // If this class of input has nothing waiting, raise its used time to at least the baseline. Otherwise it could
+        // save up time while idle, and then starve the others.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
         classes[index].waiting.append(connection)
     }

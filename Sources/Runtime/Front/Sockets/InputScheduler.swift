@@ -25,8 +25,8 @@ final class InputScheduler {
     private static let immediateLimit = TimeAmount.milliseconds(20)
     /// How long the waiting connections may run between two pauses.
     private static let roundLimit = Duration.milliseconds(10)
-    /// The assumed processing time per byte of postponed input. It gives a cost even to connections that have not had a
-    /// turn yet.
+    /// The assumed processing time per byte of postponed input. With it, the scheduler can estimate a connection's cost
+    /// before its first turn.
     private static let costPerByte = Duration.microseconds(1)
 
     private let eventLoop: any EventLoop
