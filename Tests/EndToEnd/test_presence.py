@@ -2,6 +2,8 @@
 a dead node disappear."""
 
 import random
+import time
+from collections import Counter
 
 from cluster import eventually
 from live import LIMIT
@@ -82,12 +84,21 @@ def test_the_list_is_correct_after_ten_thousand_joins_and_leaves_and_a_killed_no
     cluster.await_equal_vectors()
     observer.subscribe(ROOM, presence=True)
     present, changes = {observer}, 0
+    bursts, resumes_at = Counter(), {}
+
+    def pace(client):
+        """A client may make 100 changes per second. So it rests for a second after 8 bursts of up to 11 changes."""
+        bursts[client] += 1
+        if bursts[client] % 8 == 0:
+            client.ask("list-topic")  # waits until earlier requests are processed
+            resumes_at[client] = time.monotonic() + 1.1
 
     def churn(count):
         nonlocal changes
         clients = [each for node in cluster.running() for each in crowd[node] if each is not observer]
         for _ in range(count // 10):
-            client = draw.choice(clients)
+            time.sleep(max(0, min(resumes_at.get(each, 0) for each in clients) - time.monotonic()))
+            client = draw.choice([each for each in clients if resumes_at.get(each, 0) <= time.monotonic()])
             for _ in range(10):
                 going = client in present
                 attributes = {"topicName": ROOM} if going else {"topicName": ROOM, "presence": True}
@@ -100,6 +111,7 @@ def test_the_list_is_correct_after_ten_thousand_joins_and_leaves_and_a_killed_no
                 client.ask("unsubscribe" if going else "subscribe", **attributes)
                 (present.discard if going else present.add)(client)
                 changes += 1
+            pace(client)
 
     churn(5_000)
     victim = cluster[2]
