@@ -82,16 +82,22 @@ def test_the_later_of_two_creators_can_read_nothing_after_the_merge(flags, conne
                         bob.ask(method, topicName=topic)
 
 
+def make_room_private_on_first_node_only(cluster, connect_client):
+    """Afterwards, only the second node is running, and it has missed the change."""
+    first, stale = cluster
+    owner = connect_client(first, ANN)
+    owner.create("room")
+    cluster.await_equal_vectors()
+    stale.stop()
+    owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
+    first.stop()
+    stale.start()
+
+
 def test_setting_the_retention_on_a_node_that_is_cut_off_leaves_a_topic_private(flags, connect_client):
     with Cluster(2, *flags, token=token("root", roles=["admin"])) as cluster:
         first, stale = cluster
-        owner = connect_client(first, ANN)
-        owner.create("room")
-        cluster.await_equal_vectors()
-        stale.stop()
-        owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
-        first.stop()
-        stale.start()
+        make_room_private_on_first_node_only(cluster, connect_client)
         connect_client(stale, ANN).ask("set-topic", topicName="room", retention={"messages": 500})
         first.start()
         cluster.await_members(2)
@@ -104,13 +110,7 @@ def test_removing_the_history_on_a_node_that_is_cut_off_leaves_a_topic_private(f
     admin = token("root", roles=["admin"])
     with Cluster(2, *flags, token=admin) as cluster:
         first, stale = cluster
-        owner = connect_client(first, ANN)
-        owner.create("room")
-        cluster.await_equal_vectors()
-        stale.stop()
-        owner.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
-        first.stop()
-        stale.start()
+        make_room_private_on_first_node_only(cluster, connect_client)
         _, answer = stale.call("POST", f"/api/history_remove?api_key={admin}", {"channel": "room"})
         assert answer["error"]["code"] == 100
         first.start()
