@@ -57,6 +57,9 @@ package protocol Ledger: AnyObject {
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
+    /// The local sequence number of the newest record.
+    var lastSequence: UInt64 { get }
+
     /// Whether any loop of this node has a long backlog of topic changes in its mailbox. A loop must apply all of these
     /// changes before it handles its next request, so requests for further changes should wait.
     var hasTopicChangeBacklog: Bool { get }
@@ -125,6 +128,9 @@ extension Ledger {
 
     /// The default for ledgers with small mailboxes: always returns everything.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
+
+    /// The default for ledgers whose shards never leave records undelivered.
+    package var lastSequence: UInt64 { lastTopicChange }
 
     /// The default for ledgers with one loop.
     package var hasTopicChangeBacklog: Bool { false }

@@ -182,6 +182,8 @@ final class TestLedger: Ledger {
 
     var hasTopicChangeBacklog = false
 
+    var lastSequence: UInt64 { sequence }
+
     var lastTopicChange: UInt64 {
         hidesTopicChanges ? 0 : records[taken...].last(where: { $0.transition != nil })?.sequence ?? 0
     }

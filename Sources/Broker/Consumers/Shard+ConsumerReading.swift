@@ -7,6 +7,7 @@ extension Shard {
     func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
         let (name, partition) = (message.topic, item.record.partition(of: message))
         for consumer in consumers.receivers(ofMessageIn: name) {
+            turn.countReceivers(1, of: message)
             guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
             else { continue }
             let isReadable = mayRead(topic, consumer)

@@ -41,6 +41,7 @@ package struct Session {
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
+    var deliveryWait = DeliveryWait()
 
     package init(
         connection: ConnectionID, name: String, principal: Principal, dialect: String = "", root: ConnectionID? = nil

@@ -94,8 +94,10 @@ extension Shard {
 
     /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent
     /// at once.
+    ///
+    /// - Parameter inSteps: whether messages may be left in the ``DeliveryBacklog``.
     func sequence(
-        _ batch: inout PublishBatch, _ turn: inout Turn
+        _ batch: inout PublishBatch, inSteps: Bool = false, _ turn: inout Turn
     ) {
         defer { batch = PublishBatch() }
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
@@ -111,12 +113,16 @@ extension Shard {
             acknowledge(entry, results[next], &turn)
             next += 1
         }
-        if next > 0 { deliver(ledger.drainMailbox(), &turn) }
+        if next > 0 {
+            if inSteps { startDelivery(&turn) } else { deliver(ledger.drainMailbox(), &turn) }
+        }
         readForRemovals(of: batch.removals, &turn)
     }
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
+        // A read sees only delivered records, and it must find the rows that were written before the deletion.
+        if isBehind { deliver(ledger.drainMailbox(), &turn) }
         for name in tables.sorted() { rowDeletions.readRows(of: name, topics, &turn) }
     }
 
@@ -130,7 +136,8 @@ extension Shard {
         case .success(let receipt):
             counters[.published] += 1
             // The connection may have closed while its publish was queued.
-            guard sessions.index(of: entry.connection) != nil else { return }
+            guard let sessionIndex = sessions.index(of: entry.connection) else { return }
+            sessions[sessionIndex].deliveryWait.published(receipt.sequence)
             // A user who has sent a message has stopped typing.
             presence.stopTyping(entry.topic, entry.connection, &turn)
             let reply = Reply.published(entry.topic, receipt, entry.acknowledgement)

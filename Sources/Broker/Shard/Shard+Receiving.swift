@@ -14,33 +14,50 @@ extension Shard {
     /// If `mayStopEarly` is true, processing stops in these cases:
     /// - The requests have updated more subscriptions than ``ShardSettings/subscriptionUpdatesPerTurn`` allows.
     /// - The next request may change a topic, and a loop is still busy with earlier topic changes. See ``needsPause``.
+    /// - `inSteps` is true, and the next request must wait for records that are not delivered yet.
     ///
+    /// - Parameter inSteps: whether the shard may leave records undelivered. If so, check ``isBehind`` afterwards.
     /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
     @discardableResult
     package func execute(
-        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, at now: Now,
-        into effects: inout [ShardEffect]
+        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, inSteps: Bool = false,
+        at now: Now, into effects: inout [ShardEffect]
     ) -> Int {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        applyTopicChanges(&turn)
+        let mayWait = mayStopEarly && inSteps
+        if !mayWait {
+            applyTopicChanges(&turn)
+        } else if hasUnappliedTopicChange {
+            // If this step does not reach the change, the requests below wait for it.
+            startDelivery(&turn)
+        }
         topicWork.updates.batchStarted()
         var publishes = PublishBatch()
         var count = 0
         for (connection, request) in requests {
             if mayStopEarly, mustPostpone(request.command) { break }
+            guard let sessionIndex = sessions.index(of: connection) else {
+                count += 1
+                continue
+            }
+            if mayWait, isBehind || !request.command.isPublish {
+                if !request.command.isPublish { sequence(&publishes, inSteps: true, &turn) }
+                if mustWaitForDelivery(request, sessionIndex, &turn) { break }
+                applyTopicChanges(&turn)
+            }
             count += 1
-            guard let sessionIndex = sessions.index(of: connection) else { continue }
             if sessions.chargeRequest(of: connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
                 if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
                 stage(publish, request.reference, sessionIndex, &publishes, &turn)
             } else {
-                sequence(&publishes, &turn)
+                sequence(&publishes, inSteps: inSteps, &turn)
+                deliverOwnMessages(before: request, sessionIndex, &turn)
                 perform(request, sessionIndex, &turn)
             }
         }
-        sequence(&publishes, &turn)
+        sequence(&publishes, inSteps: inSteps, &turn)
         topicWork.updates.batchEnded()
         return count
     }
@@ -161,12 +178,17 @@ extension Shard {
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
         if let topic = topics.indexWithoutCopying(of: name) { return topic }
-        deliver(ledger.drainMailbox(), &turn)
+        // Delivering a backlog can take long, so do it only if a topic has changed.
+        if !isBehind || hasUnappliedTopicChange { deliver(ledger.drainMailbox(), &turn) }
         return topics.index(of: name)
     }
 }
 
 extension Command {
+    fileprivate var isPublish: Bool {
+        if case .publish = self { true } else { false }
+    }
+
     /// How many replies the command gets.
     package var replyCount: Int {
         switch self {

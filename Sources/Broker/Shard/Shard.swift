@@ -23,6 +23,7 @@ package final class Shard {
     var sessions: Sessions
     var topics: Topics
     var subscriptions: Subscriptions
+    var backlog = DeliveryBacklog()
     /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
     var rowDeletions: RowDeletions

@@ -11,6 +11,8 @@ package struct Turn {
     /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
     /// message, or visits one topic.
     var groupBudget = ConsumerLimits.groupStepsPerTurn
+    /// How many receivers were served for this input. See ``DeliveryBacklog/receiversPerStep``.
+    private(set) var servedReceivers = 0
     private var agenda = Agenda()
 
     package init(at now: Now) { self.now = now }
@@ -20,6 +22,11 @@ package struct Turn {
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)
+    }
+
+    /// Counts receivers for which a message is checked or sent.
+    mutating func countReceivers(_ count: Int, of message: Message) {
+        servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
     }
 
     // MARK: Effects

@@ -6,8 +6,11 @@ extension Shard {
     /// Call this before any decision that depends on permissions. Otherwise a busy loop could use old permissions,
     /// although another loop has already told a client that a topic is now private.
     func applyTopicChanges(_ turn: inout Turn) {
-        if ledger.lastTopicChange > topics.deliveredThrough { deliver(ledger.drainMailbox(), &turn) }
+        if hasUnappliedTopicChange { deliver(ledger.drainMailbox(), &turn) }
     }
+
+    /// Whether a record that creates, changes or deletes a topic is waiting for this loop.
+    var hasUnappliedTopicChange: Bool { ledger.lastTopicChange > topics.deliveredThrough }
 
     /// Applies a record's change to the definition of a topic.
     func apply(_ transition: TopicTransition, _ turn: inout Turn) {

@@ -54,7 +54,8 @@ package struct ClientInput<Request> {
     /// reads. After the client has closed the socket, it can hold everything that the kernel had buffered.
     private var bytes: ByteBuffer?
     /// Requests that wait until the loop has served its other clients. Requests are postponed after an expensive one: a
-    /// change to topics that have many subscriptions. The queue stays short, because decoding stops until it is empty.
+    /// change to topics that have many subscriptions, or a publish whose messages are not delivered yet. The queue
+    /// stays short, because decoding stops until it is empty.
     private var requests = Deque<Request>()
     /// The action that closes the connection once the postponed requests have run. It is set if the client's input ends
     /// while requests are still postponed.

@@ -5,7 +5,7 @@ import Model
 /// Messages from other nodes and loops arrive in the loop's mailbox, which has priority over the sockets. Without this
 /// limit, a steady flow of messages could keep the loop from ever reading its own clients' requests.
 struct DeliveryTurn {
-    /// The maximum number of records that are delivered together: 512. Such a group is called a slice.
+    /// The maximum number of records that are taken from the mailbox together: 512. Such a group is called a slice.
     static let slice = 512
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)

@@ -186,7 +186,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if mayPostpone {
             loop.submit(requests) { remaining in
                 input.requeue(remaining)
-                if remaining.count == requests.count { rest(for: FrontLoop.topicChangeRetry) }
+                // If the loop is behind, each attempt delivers some of its backlog, so there is no need to rest.
+                if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
             loop.submit(requests)

@@ -244,16 +244,20 @@ package final class FrontLoop {
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
         catchUpIfPolling()
-        shard.execute(requests, at: settings.clock(), into: &effects)
-        // If the requests published messages, those messages are now in this loop's mailbox. Deliver them without
-        // waiting for a wakeup.
-        deliver()
+        let isDeliveryUnderway = isBehind && isDeliveryDue
+        shard.execute(requests, inSteps: true, at: settings.clock(), into: &effects)
+        // If the requests published messages, deliver them without waiting for a wakeup.
+        if isDeliveryUnderway { executeEffects() } else { deliver() }
     }
+
+    /// Whether records are waiting for delivery on this loop.
+    var isBehind: Bool { shard.isBehind }
 
     /// How long a request waits before it is submitted again, if a loop is busy with earlier changes to topics.
     static let topicChangeRetry = TimeAmount.milliseconds(2)
 
     /// Like ``submit(_:)``, but stops early if the requests change topics that have many subscriptions on any loop.
+    /// Also stops at a request that must wait until earlier messages are delivered.
     ///
     /// - Parameter postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
@@ -261,7 +265,8 @@ package final class FrontLoop {
         postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>) -> Void
     ) {
         catchUpIfPolling()
-        let count = shard.execute(requests, mayStopEarly: true, at: settings.clock(), into: &effects)
+        let isDeliveryUnderway = isBehind && isDeliveryDue
+        let count = shard.execute(requests, mayStopEarly: true, inSteps: true, at: settings.clock(), into: &effects)
         if shard.needsPause, !isShardPauseDue {
             isShardPauseDue = true
             pause.then {
@@ -270,7 +275,9 @@ package final class FrontLoop {
             }
         }
         if count < requests.count { postpone(requests[count...]) }
-        deliver()
+        // A client that waits for the backlog spends its own turn on delivering it. Other clients get their replies at
+        // once.
+        if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
     }
 
     /// Passes the messages in the mailbox to the broker, because a request must see all messages that this node has
@@ -311,20 +318,27 @@ package final class FrontLoop {
     @discardableResult
     private func deliver() -> Bool {
         polling.stop()
-        let now = settings.clock()
+        var now = settings.clock()
         turn.startSlice(at: now.monotonic)
-        let (batch, hasMore) = ledger.drainMailbox(atMost: DeliveryTurn.slice)
-        if !batch.isEmpty { shard.deliver(batch, at: now, into: &effects) }
-        executeEffects()
-        let isOver = turn.end(at: settings.clock().monotonic)
-        guard hasMore || isOver, !isDeliveryDue else { return !batch.isEmpty }
+        let end = now.monotonic + DeliveryTurn.length
+        var hadRecords = false
+        repeat {
+            // If an effect has caused this call, new effects only queue up, so the clock would not show their cost.
+            // Leave the backlog to a later call.
+            if isExecuting, isBehind { break }
+            if shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects) { hadRecords = true }
+            executeEffects()
+            now = settings.clock()
+        } while shard.hasBacklog && now.monotonic <= end
+        let isOver = turn.end(at: now.monotonic)
+        guard isBehind || isOver, !isDeliveryDue else { return hadRecords }
         isDeliveryDue = true
         if isOver {
             pause.then { self.continueDelivery() }
         } else {
             eventLoop.assumeIsolated().execute { self.continueDelivery() }
         }
-        return !batch.isEmpty
+        return hadRecords
     }
 
     private func continueDelivery() {

@@ -278,6 +278,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
 
+    package var lastSequence: UInt64 { shared.read { $0.sequence } }
+
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
 
     package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }
