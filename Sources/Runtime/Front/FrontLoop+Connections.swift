@@ -69,16 +69,16 @@ extension FrontLoop {
     /// another order.
     func connections(from first: UInt32, _ search: ConnectionSearch) -> ConnectionPage {
         var page = ConnectionPage()
-        let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
+        let end = min(sessions.endIndex, Int(first) + ConnectionSearch.scanLimit)
         if let order = search.order {
             // Sort first, so that only the top `limit` connections need a full description.
             let found = clients(min(Int(first), end)..<end, search).map { ($0, measure($0, by: order)) }
             page.connections = found.sorted { $0.1 > $1.1 }.prefix(search.limit).compactMap { describe($0.0, search) }
-            if end < owners.count { page.next = UInt32(end) }
+            if end < sessions.endIndex { page.next = UInt32(end) }
             return page
         }
         for index in min(Int(first), end)..<end {
-            guard case .client(let client) = owners[index], let description = describe(client, search)
+            guard let client = sessions.client(at: index), let description = describe(client, search)
             else { continue }
             guard page.connections.count < search.limit else {
                 page.next = UInt32(index)
@@ -86,14 +86,14 @@ extension FrontLoop {
             }
             page.connections.append(description)
         }
-        if end < owners.count { page.next = UInt32(end) }
+        if end < sessions.endIndex { page.next = UInt32(end) }
         return page
     }
 
     /// The clients that match the search and whose connection index is in `indexes`.
     private func clients(_ indexes: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
         indexes.compactMap { index in
-            guard case .client(let client) = owners[index], client.stage == .open,
+            guard let client = sessions.client(at: index), client.stage == .open,
                 search.address == nil || search.address == client.address,
                 search.user == nil || search.user == client.connection.flatMap({ load(of: $0, branches: [])?.user })
             else { return nil }
@@ -113,10 +113,10 @@ extension FrontLoop {
     /// Disconnects a user's clients. One call checks a limited number of connections, starting at index `first`.
     /// Returns how many clients were disconnected, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
-        let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
+        let end = min(sessions.endIndex, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)
         for connection in found { _ = disconnect(connection) }
-        return (found.count, end < owners.count ? UInt32(end) : nil)
+        return (found.count, end < sessions.endIndex ? UInt32(end) : nil)
     }
 
     private func describe(_ client: ClientConnection, _ search: ConnectionSearch) -> ConnectionDescription? {

@@ -58,7 +58,7 @@ extension FrontLoop {
     }
 
     private func address(of connection: ConnectionID) -> NetworkAddress? {
-        switch owner(connection) {
+        switch sessions.owner(of: connection) {
         case .client(let client), .branch(let client as ClientConnection, _): client.address
         case .httpCall(let call): call.address
         case nil: nil
@@ -70,16 +70,13 @@ extension FrontLoop {
     }
 
     private func notify(_ notice: Notice, _ connection: ConnectionID) {
-        switch owner(connection) {
-        case .client(let client), .branch(let client as ClientConnection, _):
-            if client.admit(notice, for: connection) { write(notice, to: connection) }
-        case .httpCall, nil: break
-        }
+        guard let client = sessions.owner(of: connection)?.client, client.admit(notice, for: connection) else { return }
+        write(notice, to: connection)
     }
 
     /// Encodes and writes a notice, even if the client is congested.
     func write(_ notice: Notice, to connection: ConnectionID) {
-        switch owner(connection) {
+        switch sessions.owner(of: connection) {
         case .client(let client): client.notify(notice)
         case .branch(let client, let branch): client.notify(notice, on: branch)
         case .httpCall, nil: break
@@ -87,12 +84,12 @@ extension FrontLoop {
     }
 
     func client(_ connection: ConnectionID) -> ClientConnection? {
-        guard case .client(let client) = owner(connection) else { return nil }
+        guard case .client(let client) = sessions.owner(of: connection) else { return nil }
         return client
     }
 
     private func reply(_ connection: ConnectionID, _ reference: RequestReference, _ reply: Reply) {
-        switch owner(connection) {
+        switch sessions.owner(of: connection) {
         case .client(let client):
             if case .authenticated = reply { updateBranches(of: connection) }
             client.reply(reply, to: reference)
@@ -110,7 +107,7 @@ extension FrontLoop {
     }
 
     private func close(_ connection: ConnectionID, _ code: UInt16, _ reason: String) {
-        switch owner(connection) {
+        switch sessions.owner(of: connection) {
         case .client(let client): client.close(code: code, reason)
         case .branch(let client, _): client.close(code: code, reason)
         case .httpCall(let call):

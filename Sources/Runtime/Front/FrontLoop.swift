@@ -26,7 +26,7 @@ package final class FrontLoop {
     var compressor: FrameCompressor
     var bodyCache = BodyCache()
     var hub = Hub()
-    var owners: [SessionOwner?] = []
+    private(set) var sessions = SessionTable()
     /// The encodings and framings that the clients of this loop use, by index. See ``WireForm``.
     var forms: [WireForm] = []
     let exchange: FrameExchange
@@ -61,8 +61,6 @@ package final class FrontLoop {
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
     private var isExecuting = false
-    private var generations: [UInt32] = []
-    private var freeIndexes: [UInt32] = []
     private var turn = DeliveryTurn()
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
@@ -84,9 +82,6 @@ package final class FrontLoop {
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
-    private var sessionCount: UInt64 = 0
-    /// The prefix of this loop's session ids. See ``SessionName``.
-    private let sessionPrefix: String
     /// Whether the node is stopping or is leaving the cluster.
     private var isDraining = false
     /// The timers that move clients to other nodes during an operator's drain (``OperatorDrain``); nil if no such drain
@@ -94,15 +89,6 @@ package final class FrontLoop {
     private var operatorMoves: [Scheduled<Void>]?
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
-
-    /// Who uses a broker session: a client's connection, an additional session on that connection, or an HTTP call.
-    enum SessionOwner {
-        case client(ClientConnection)
-        /// An additional session on a client's connection. See ``BranchID``.
-        case branch(DuplexConnection, BranchID)
-        /// A call from an HTTP endpoint that waits for its replies.
-        case httpCall(HTTPCall)
-    }
 
     init(
         index: Int, eventLoop: any EventLoop, poller: SocketPoller, port: FrontPort, start: LoopStart,
@@ -131,7 +117,6 @@ package final class FrontLoop {
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
             heads: start.heads,
             deliveredThrough: start.deliveredThrough)
-        sessionPrefix = SessionName.text(ofPrefix: .random(in: SessionName.prefixes))
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -158,11 +143,6 @@ package final class FrontLoop {
     var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
-    var connectionCount: Int {
-        owners.reduce(0) { count, owner in
-            if case .client = owner { count + 1 } else { count }
-        }
-    }
 
     func subscriberCount(of topic: TopicName) -> Int { shard.subscriberCount(of: topic) }
 
@@ -184,11 +164,11 @@ package final class FrontLoop {
     func open(
         _ owner: (ConnectionID) -> SessionOwner, principal: Principal?, rate: Int? = nil, speaking dialect: String
     ) -> ConnectionID {
-        let connection = number(owner)
-        sessionCount += 1
+        let connection = sessions.reserveID()
+        sessions.setOwner(owner(connection), of: connection)
         let address = AddressKey(truncatingIfNeeded: client(connection)?.address?.subscriber.hashValue ?? 0)
         shard.open(
-            connection, session: sessionPrefix + String(sessionCount, radix: 36), principal: principal, rate: rate,
+            connection, session: sessions.nextName(), principal: principal, rate: rate,
             speaking: dialect, from: address, at: settings.clock(), into: &effects)
         executeEffects()
         return connection
@@ -197,34 +177,22 @@ package final class FrontLoop {
     /// Opens an additional session (``BranchID``) on a client's connection. The session has the same user and roles as
     /// the client's main session.
     func open(_ branch: BranchID, of client: DuplexConnection, _ connection: ConnectionID) -> ConnectionID {
-        let session = number { _ in .branch(client, branch) }
+        let session = sessions.reserveID()
+        sessions.setOwner(.branch(client, branch), of: session)
         shard.open(session, branching: connection)
         return session
-    }
-
-    private func number(_ owner: (ConnectionID) -> SessionOwner) -> ConnectionID {
-        let index = freeIndexes.popLast() ?? UInt32(owners.count)
-        if Int(index) == owners.count {
-            owners.append(nil)
-            generations.append(0)
-        }
-        generations[Int(index)] &+= 1
-        let connection = ConnectionID(index: index, generation: generations[Int(index)])
-        owners[Int(index)] = owner(connection)
-        return connection
     }
 
     /// Closes a session.
     ///
     /// - Parameter reason: why the session ended, as text for operators; nil unless this is a client's main session.
     func closed(_ connection: ConnectionID, because reason: String? = nil) {
-        guard owner(connection) != nil else { return }
+        guard sessions.owner(of: connection) != nil else { return }
         let end = reason.map { SessionEnd(at: settings.clock().wall, because: $0) }
         shard.closed(connection, because: end, into: &effects)
         executeEffects()
         stopDirectSend(connection)
-        owners[Int(connection.index)] = nil
-        freeIndexes.append(connection.index)
+        sessions.remove(connection)
         for id in logReads.removeWaiting(of: connection) { shard.cancelRead(id) }
         for id in descriptions.removeWaiting(of: connection) { shard.cancelRead(id) }
         for id in presenceLists.removeWaiting(of: connection) { shard.cancelRead(id) }
@@ -234,7 +202,7 @@ package final class FrontLoop {
     /// no session starts at once. If the job's session has closed, the job is dropped.
     func enqueue(_ id: ReadID, as kind: ServiceQueue.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
-        guard owner(connection) != nil else { return shard.cancelRead(id) }
+        guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
         switch kind {
         case .logRead: logReads.add(id, of: connection, start: start)
         case .description: descriptions.add(id, of: connection, start: start)
@@ -608,22 +576,6 @@ package final class FrontLoop {
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
     }
 
-    /// The HTTP calls that are in progress, each with its session.
-    var httpCalls: [(connection: ConnectionID, call: HTTPCall)] {
-        var calls: [(connection: ConnectionID, call: HTTPCall)] = []
-        for index in owners.indices {
-            guard case .httpCall(let call)? = owners[index] else { continue }
-            calls.append((ConnectionID(index: UInt32(index), generation: generations[index]), call))
-        }
-        return calls
-    }
-
-    func owner(_ connection: ConnectionID) -> SessionOwner? {
-        let index = Int(connection.index)
-        guard index < owners.count, generations[index] == connection.generation else { return nil }
-        return owners[index]
-    }
-
     // MARK: Timers
 
     private func scheduleWakeUp() {
@@ -667,8 +619,8 @@ package final class FrontLoop {
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic
-        for index in stride(from: pingRound, to: owners.count, by: Self.pingRounds) {
-            guard case .client(let connection) = owners[index] else { continue }
+        for index in stride(from: pingRound, to: sessions.endIndex, by: Self.pingRounds) {
+            guard let connection = sessions.client(at: index) else { continue }
             connection.messageRate.mark(at: now)
             connection.ping()
         }
@@ -715,7 +667,7 @@ package final class FrontLoop {
     ) -> [Scheduled<Void>] {
         let spread = min(window, Self.moveSpread).milliseconds
         var timers: [Scheduled<Void>] = []
-        for case .client(let connection)? in owners where isMoved(connection) {
+        for connection in sessions.clients where isMoved(connection) {
             let pause = Duration.milliseconds(Int64.random(in: 0...max(0, spread)))
             let delay = Int64.random(in: 0...max(0, window.milliseconds))
             guard delay > 0 else {
@@ -756,11 +708,11 @@ package final class FrontLoop {
         wakeUp?.timer.cancel()
         wakeUp = nil
         let now = settings.clock().wall
-        for case .httpCall(let call)? in owners { call.end(because: "the node is stopping", at: now) }
-        for case .client(let client)? in owners { client.discardPostponedWork() }
+        for (_, call) in sessions.httpCalls { call.end(because: "the node is stopping", at: now) }
+        for client in sessions.clients { client.discardPostponedWork() }
         for socket in poller.clientSockets { socket.close() }
         var clients: [any Channel] = []
-        for case .client(let client)? in owners {
+        for client in sessions.clients {
             if case .channel(let context) = client.transport { clients.append(context.channel) }
         }
         let open = channels.values.map(\.channel) + clients

@@ -168,7 +168,7 @@ package struct FrontPort: Sendable {
     package func figures() async -> FrontFigures {
         await ask { loop in
             FrontFigures(
-                counters: loop.counters, shard: loop.shardCounters, connections: loop.connectionCount,
+                counters: loop.counters, shard: loop.shardCounters, connections: loop.sessions.clientCount,
                 subscriptions: loop.subscriptionCount)
         } ?? FrontFigures()
     }

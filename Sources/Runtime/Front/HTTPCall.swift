@@ -187,7 +187,7 @@ private final class PostponedCall: ScheduledInput {
 
     /// Submits the requests, unless the call has ended.
     func takeTurn() {
-        guard !loop.isStopping, loop.owner(connection) != nil else { return }
+        guard !loop.isStopping, loop.sessions.owner(of: connection) != nil else { return }
         let due = requests
         loop.submit(due) { postpone($0) }
     }
@@ -229,7 +229,7 @@ extension FrontLoop {
 
     /// Requests the next reply. Call it after processing the previous one.
     func requestNextReply(_ connection: ConnectionID) {
-        guard owner(connection) != nil else { return }
+        guard sessions.owner(of: connection) != nil else { return }
         drained(connection)
         congested(connection)
     }

@@ -32,7 +32,7 @@ extension FrontLoop {
     /// that long is acceptable, because this runs only when the node is short of memory, and no request calls it.
     func evictionCandidates() -> [EvictionCandidate] {
         var candidates: [EvictionCandidate] = []
-        for case .client(let client)? in owners {
+        for client in sessions.clients {
             guard client.stage != .closed, let connection = client.connection,
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
@@ -54,7 +54,7 @@ extension FrontLoop {
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
             candidates.append(EvictionCandidate(target: .channel(channel), memory: memory))
         }
-        for (connection, call) in httpCalls {
+        for (connection, call) in sessions.httpCalls {
             guard let session = self.memory(of: connection, branches: []) else { continue }
             let bytes = Self.idleBytes + session.bytes + call.heldBytes
             let estimate = ConnectionMemory(user: session.user, address: call.address, bytes: bytes)
@@ -85,7 +85,7 @@ extension FrontLoop {
 
     /// Frees the replies of an HTTP call, and closes its session. The client gets refusals if it is still connected.
     private func evictCall(_ connection: ConnectionID) {
-        guard case .httpCall(let call)? = owner(connection) else { return }
+        guard case .httpCall(let call)? = sessions.owner(of: connection) else { return }
         counters[.evicted] += 1
         call.abort(because: "the node is short of memory", at: settings.clock().wall)
         closed(connection)

@@ -40,7 +40,7 @@ extension FrontLoop {
     // MARK: Lists
 
     func join(_ list: ListID, _ connection: ConnectionID) {
-        if case .branch = owner(connection) { return hub.join(list, connection, index(of: .branch)) }
+        if case .branch = sessions.owner(of: connection) { return hub.join(list, connection, index(of: .branch)) }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
         // The list's unsent batch contains messages that were published before this connection subscribed, so the

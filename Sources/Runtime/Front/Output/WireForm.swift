@@ -124,7 +124,9 @@ extension FrontLoop {
         var bodies: [EventEncoding: [UInt8]] = [:]
         var frames: [BranchFrame: ByteBuffer] = [:]
         for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
-            guard case .branch(let client, let branch) = owner(connection), let form = client.form(of: branch) else {
+            guard case .branch(let client, let branch) = sessions.owner(of: connection),
+                let form = client.form(of: branch)
+            else {
                 continue
             }
             guard client.admit(.event(item), for: connection) else { continue }
