@@ -5,7 +5,7 @@ import Model
 /// Read requests from clients and peers, started in order.
 ///
 /// The log thread starts one read at a time. Between two reads, it checks whether it has records to write. The queue
-/// needs no limit: each loop limits its sessions' reads (``ServiceQueue``), and each peer connection has only a few.
+/// needs no limit: each loop limits its sessions' reads (``ServiceQueues``), and each peer connection has only a few.
 struct ReadQueue {
     typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
 

@@ -69,7 +69,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     /// Called for a new connection on a channel, and when the bare socket of an open connection moves to a channel.
     func handlerAdded(context: ChannelHandlerContext) {
-        permit = loop.removePermit(of: context.channel)
+        permit = loop.sessionlessChannels.removePermit(of: context.channel)
         if opening == nil { transport = .channel(context) } else { open(on: .channel(context)) }
     }
 

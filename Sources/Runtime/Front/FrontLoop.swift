@@ -42,8 +42,7 @@ package final class FrontLoop {
     var unflushed: [ClientConnection] = []
     /// The socket of each connection, by connection index, if fan-out may write to that socket directly.
     var descriptors: ContiguousArray<CInt> = []
-    /// Open channels that have no session: HTTP connections, and TLS connections before their first request.
-    private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
+    let sessionlessChannels = SessionlessChannels()
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
     let input: InputScheduler
@@ -53,9 +52,7 @@ package final class FrontLoop {
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
-    private var logReads = ServiceQueue(limit: ServiceQueue.readLimit)
-    private var descriptions = ServiceQueue(limit: ServiceQueue.lookupLimit)
-    private var presenceLists = ServiceQueue(limit: ServiceQueue.lookupLimit)
+    private var jobs = ServiceQueues()
     private var sharedReport = SharedReport()
     private let shard: Shard
     let ledger: any Ledger
@@ -82,11 +79,7 @@ package final class FrontLoop {
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
-    /// Whether the node is stopping or is leaving the cluster.
-    private var isDraining = false
-    /// The timers that move clients to other nodes during an operator's drain (``OperatorDrain``); nil if no such drain
-    /// is in effect.
-    private var operatorMoves: [Scheduled<Void>]?
+    let drain: LoopDrain
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
 
@@ -108,6 +101,7 @@ package final class FrontLoop {
         self.logger = logger
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
+        drain = LoopDrain(on: eventLoop)
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
@@ -138,8 +132,6 @@ package final class FrontLoop {
         shard.memory(of: connection, branches: branches)
     }
 
-    /// The open channels that have no session: HTTP connections, and TLS connections before their first request.
-    var sessionlessChannels: [any Channel] { channels.values.map(\.channel) }
     var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
@@ -193,21 +185,15 @@ package final class FrontLoop {
         executeEffects()
         stopDirectSend(connection)
         sessions.remove(connection)
-        for id in logReads.removeWaiting(of: connection) { shard.cancelRead(id) }
-        for id in descriptions.removeWaiting(of: connection) { shard.cancelRead(id) }
-        for id in presenceLists.removeWaiting(of: connection) { shard.cancelRead(id) }
+        for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
 
-    /// Queues a job that runs outside the loop, such as a read of the log (see ``ServiceQueue``). A job that belongs to
-    /// no session starts at once. If the job's session has closed, the job is dropped.
-    func enqueue(_ id: ReadID, as kind: ServiceQueue.Kind, start: @escaping () -> Void) {
+    /// Queues a job that runs outside the loop, such as a read of the log (see ``ServiceQueues``). A job that belongs
+    /// to no session starts at once. If the job's session has closed, the job is dropped.
+    func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
-        switch kind {
-        case .logRead: logReads.add(id, of: connection, start: start)
-        case .description: descriptions.add(id, of: connection, start: start)
-        case .presenceList: presenceLists.add(id, of: connection, start: start)
-        }
+        jobs.add(id, as: kind, of: connection, start: start)
     }
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
@@ -343,7 +329,7 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        logReads.jobEnded(id)
+        jobs.jobEnded(id, as: .logRead)
         pages.append((id, result))
         if !arePagesDue { processPages() }
     }
@@ -366,7 +352,7 @@ package final class FrontLoop {
     }
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
-        descriptions.jobEnded(id)
+        jobs.jobEnded(id, as: .description)
         shard.described(id, result, into: &effects)
         executeEffects()
     }
@@ -502,7 +488,7 @@ package final class FrontLoop {
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
-        presenceLists.jobEnded(id)
+        jobs.jobEnded(id, as: .presenceList)
         presenceInbox.append(.list(id, result))
         processPresence()
     }
@@ -613,9 +599,7 @@ package final class FrontLoop {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         bodyCache = BodyCache()
-        // Keep slow reads from blocking the others. A read of a damaged part of the log waits for the repair, which can
-        // take a long time.
-        logReads.releaseSlowJobs()
+        jobs.releaseSlowReads()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic
@@ -628,58 +612,11 @@ package final class FrontLoop {
 
     // MARK: Shutdown
 
-    /// Moves all clients to other nodes at random times within the window, and accepts no new ones. See
-    /// ``ClientConnection/move(retryAfter:nodes:)``.
-    func drain(within window: Duration, nodes: [String]) {
-        isDraining = true
-        _ = scheduleMoves(within: window, nodes: nodes) { _ in true }
-    }
-
-    /// Accepts clients again after ``drain(within:nodes:)``. A drain that was started with
-    /// ``startOperatorDrain(within:nodes:)`` stays in effect.
+    /// Accepts clients again and resumes the queue groups, after the node has drained itself. See ``LoopDrain``.
     func reopen() {
-        isDraining = false
+        drain.endNodeDrain()
         shard.resumeGroups(at: settings.clock(), into: &effects)
         executeEffects()
-    }
-
-    /// Moves clients as ``drain(within:nodes:)`` does, with two differences: admin consoles stay connected, and the
-    /// moves can be cancelled.
-    func startOperatorDrain(within window: Duration, nodes: [String]) {
-        cancelOperatorDrain()
-        operatorMoves = scheduleMoves(within: window, nodes: nodes) { !$0.isConsole }
-    }
-
-    /// Ends an operator's drain. Clients that have not moved yet stay.
-    func cancelOperatorDrain() {
-        for move in operatorMoves ?? [] { move.cancel() }
-        operatorMoves = nil
-    }
-
-    /// The refusal for a new client during a drain; nil if the client may connect.
-    func drainRefusal(isConsole: Bool) -> Refusal? {
-        if isDraining { return .draining }
-        return operatorMoves == nil || isConsole ? nil : .unavailable("\(OperatorDrain.reason): use another one")
-    }
-
-    private func scheduleMoves(
-        within window: Duration, nodes: [String], where isMoved: (ClientConnection) -> Bool
-    ) -> [Scheduled<Void>] {
-        let spread = min(window, Self.moveSpread).milliseconds
-        var timers: [Scheduled<Void>] = []
-        for connection in sessions.clients where isMoved(connection) {
-            let pause = Duration.milliseconds(Int64.random(in: 0...max(0, spread)))
-            let delay = Int64.random(in: 0...max(0, window.milliseconds))
-            guard delay > 0 else {
-                connection.move(retryAfter: pause, nodes: nodes)
-                continue
-            }
-            timers.append(
-                eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(delay)) {
-                    connection.move(retryAfter: pause, nodes: nodes)
-                })
-        }
-        return timers
     }
 
     /// Pauses the queue groups and saves their progress. Returns true if no message is in flight.
@@ -692,17 +629,13 @@ package final class FrontLoop {
     /// acknowledge.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// The maximum reconnect delay for a client that is moved to another node. Each client is told to wait a random
-    /// time up to this value, so that the clients do not all reconnect at once.
-    private static let moveSpread: Duration = .milliseconds(500)
-
     /// Number of unanswered requests on a connection.
     func pendingCount(of connection: ConnectionID) -> Int { shard.pendingCount(of: connection) }
 
     /// Cancels timers and closes all connections. Returns the close future of each channel.
     func stop() -> [EventLoopFuture<Void>] {
-        (isDraining, isStopping) = (true, true)
-        cancelOperatorDrain()
+        isStopping = true
+        drain.stop()
         pinging?.cancel()
         webhooks = nil
         wakeUp?.timer.cancel()
@@ -715,22 +648,8 @@ package final class FrontLoop {
         for client in sessions.clients {
             if case .channel(let context) = client.transport { clients.append(context.channel) }
         }
-        let open = channels.values.map(\.channel) + clients
+        let open = sessionlessChannels.all + clients
         for channel in open { channel.close(promise: nil) }
         return open.map(\.closeFuture)
     }
-
-    /// Tracks a channel and its permit until the connection closes or becomes a ``ClientConnection``.
-    func register(_ channel: any Channel, _ permit: ConnectionPermit) {
-        channels[ObjectIdentifier(channel)] = (channel, permit)
-    }
-
-    /// Stops tracking a connection and returns its permit. The caller must call `end()` on the permit when the
-    /// connection has closed and its work has finished.
-    func removePermit(of channel: any Channel) -> ConnectionPermit? {
-        channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
-    }
-
-    /// Stops tracking a connection that closed before it became a ``ClientConnection``, and ends its permit.
-    func removeClosed(_ channel: any Channel) { channels.removeValue(forKey: ObjectIdentifier(channel))?.permit.end() }
 }

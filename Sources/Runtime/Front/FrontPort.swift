@@ -175,7 +175,7 @@ package struct FrontPort: Sendable {
 
     /// Moves all clients of the loop to other nodes within `window`, and closes their connections with code 1012.
     package func drain(within window: Duration, nodes: [String]) async {
-        _ = await ask { $0.drain(within: window, nodes: nodes) }
+        _ = await ask { $0.drain.startNodeDrain(of: $0.sessions.clients, within: window, nodes: nodes) }
     }
 
     /// Pauses the loop's queue groups and saves their progress. Returns true if no message is in flight.

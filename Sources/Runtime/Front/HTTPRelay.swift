@@ -130,7 +130,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// number of requests, by disconnecting after each one.
     private func connectionEnded(_ context: ChannelHandlerContext) {
         end()
-        guard let permit = front.confined?.removePermit(of: context.channel) else { return }
+        guard let permit = front.confined?.sessionlessChannels.removePermit(of: context.channel) else { return }
         if let permitHolder { permitHolder.hold(permit) } else { permit.end() }
     }
 

@@ -24,7 +24,9 @@ package final class OperatorDrain: Sendable {
     func start(within window: Duration, nodes: [String]) {
         state.withLock { isActive in
             isActive = true
-            for port in ports { port.run { $0.startOperatorDrain(within: window, nodes: nodes) } }
+            for port in ports {
+                port.run { $0.drain.startOperatorDrain(of: $0.sessions.clients, within: window, nodes: nodes) }
+            }
         }
     }
 
@@ -32,7 +34,7 @@ package final class OperatorDrain: Sendable {
     func cancel() {
         state.withLock { isActive in
             isActive = false
-            for port in ports { port.run { $0.cancelOperatorDrain() } }
+            for port in ports { port.run { $0.drain.cancelOperatorDrain() } }
         }
     }
 }

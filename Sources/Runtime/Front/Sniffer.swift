@@ -75,7 +75,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
 
     private func ended(_ context: ChannelHandlerContext) {
         end()
-        if !isReplaced { loop.removeClosed(context.channel) }
+        if !isReplaced { loop.sessionlessChannels.removeClosed(context.channel) }
     }
 
     private func end() {

@@ -65,7 +65,7 @@ struct UpgradeNegotiator {
     }
 
     private func decide(_ head: RequestHead, _ endpoint: WebSocketEndpoint, closing: Bool) -> Decision {
-        if let refusal = loop.drainRefusal(isConsole: head.isFromConsole) {
+        if let refusal = loop.drain.refusal(isConsole: head.isFromConsole) {
             return refuse(.draining, refusal, closing: true)
         }
         let acceptance: Handshake.Acceptance
@@ -104,7 +104,7 @@ struct UpgradeNegotiator {
 
     private func decide(_ head: RequestHead, _ open: DialectTable.StreamOpening, closing: Bool) -> Decision {
         let fields = crossOriginFields(head)
-        if let refusal = loop.drainRefusal(isConsole: false) {
+        if let refusal = loop.drain.refusal(isConsole: false) {
             return refuse(.draining, refusal, closing: true, fields: fields)
         }
         if head.announcesBody {
@@ -143,7 +143,7 @@ struct UpgradeNegotiator {
 
     /// Creates the connection for a protocol on plain TCP. The same limits apply as for an upgrade.
     func acceptSocket() -> ClientConnection {
-        var refusal = loop.drainRefusal(isConsole: false)
+        var refusal = loop.drain.refusal(isConsole: false)
         if refusal != nil {
             loop.counters.refused[.draining] += 1
         } else if let (reason, _) = shared.admission.admit(forwardedFor: [], on: transport) {

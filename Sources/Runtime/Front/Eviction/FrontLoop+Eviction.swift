@@ -46,7 +46,7 @@ extension FrontLoop {
             let target = EvictionTarget.socket(NIOLoopBound(socket, eventLoop: eventLoop))
             candidates.append(EvictionCandidate(target: target, memory: memory))
         }
-        for channel in sessionlessChannels {
+        for channel in sessionlessChannels.all {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
             let unsent = (try? channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
             let bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)

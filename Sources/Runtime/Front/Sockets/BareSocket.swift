@@ -98,13 +98,13 @@ final class BareSocket: PolledSocket {
             try options?.setOption(.recvAllocator, value: TransientReceiveAllocator())
             try options?.setOption(.maxMessagesPerRead, value: 1)
             if !isReading { try options?.setOption(.autoRead, value: false) }
-            loop.register(opened, permit)
+            loop.sessionlessChannels.register(opened, permit)
             for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
             if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
         } catch {
             // A bootstrap that fails closes the descriptor itself.
             if let channel {
-                _ = loop.removePermit(of: channel)
+                _ = loop.sessionlessChannels.removePermit(of: channel)
                 channel.close(promise: nil)
             }
             reportEnd(to: reader, wasReset: true)

@@ -1,23 +1,59 @@
 import Broker
 import DequeModule
 
+/// The jobs that run outside a loop on behalf of its sessions. Each kind of job has its own queue.
+struct ServiceQueues {
+    /// The maximum number of log reads in flight.
+    private static let readLimit = 256
+    /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
+    private static let lookupLimit = 32
+
+    enum Kind {
+        case logRead, description, presenceList
+    }
+
+    private var logReads = ServiceQueue(limit: readLimit)
+    private var descriptions = ServiceQueue(limit: lookupLimit)
+    private var presenceLists = ServiceQueue(limit: lookupLimit)
+
+    /// Calls `start` now, or when it is the session's turn. `start` must not access the queues.
+    mutating func add(_ id: ReadID, as kind: Kind, of connection: ConnectionID, start: @escaping () -> Void) {
+        switch kind {
+        case .logRead: logReads.add(id, of: connection, start: start)
+        case .description: descriptions.add(id, of: connection, start: start)
+        case .presenceList: presenceLists.add(id, of: connection, start: start)
+        }
+    }
+
+    /// Records that a job has ended, and starts the next one of the same kind.
+    mutating func jobEnded(_ id: ReadID, as kind: Kind) {
+        switch kind {
+        case .logRead: logReads.jobEnded(id)
+        case .description: descriptions.jobEnded(id)
+        case .presenceList: presenceLists.jobEnded(id)
+        }
+    }
+
+    /// Drops the waiting jobs of a closed session, and returns their ids.
+    mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
+        var ids = logReads.removeWaiting(of: connection)
+        ids += descriptions.removeWaiting(of: connection)
+        ids += presenceLists.removeWaiting(of: connection)
+        return ids
+    }
+
+    /// Keeps slow reads from blocking the others. A read of a damaged part of the log waits for the repair, which can
+    /// take a long time. Call this method at regular intervals.
+    mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
+}
+
 /// Limits how many jobs of one kind a loop has in flight. A job is work that runs outside the loop on behalf of a
 /// session, such as a read of the log.
 ///
 /// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
 /// any number of jobs. Jobs over the limit wait in this queue, and the sessions take turns to start them. When a
 /// session closes, its waiting jobs are dropped. The broker limits the number of jobs of each session.
-struct ServiceQueue {
-    /// The maximum number of log reads in flight.
-    static let readLimit = 256
-    /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
-    static let lookupLimit = 32
-
-    /// The kinds of jobs. A loop has one queue for each.
-    enum Kind {
-        case logRead, description, presenceList
-    }
-
+private struct ServiceQueue {
     private struct Job {
         let id: ReadID
         let start: () -> Void

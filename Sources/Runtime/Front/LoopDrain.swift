@@ -1,0 +1,78 @@
+import Broker
+import Model
+import NIOCore
+
+/// Moves the clients of one loop to other nodes, and decides whether new clients may connect. Confined to its loop.
+///
+/// There are two kinds of drain, and each ends independently of the other. The node drains itself when it stops or
+/// leaves the cluster. An operator can also drain a node that keeps running (``OperatorDrain``).
+final class LoopDrain {
+    /// The maximum reconnect delay for a client that is moved to another node. Each client is told to wait a random
+    /// time up to this value, so that the clients do not all reconnect at once.
+    private static let moveSpread: Duration = .milliseconds(500)
+
+    private let eventLoop: any EventLoop
+    /// Whether the node is stopping or is leaving the cluster.
+    private var isNodeDraining = false
+    /// The timers that move clients during an operator's drain; nil if no such drain is in effect.
+    private var operatorMoves: [Scheduled<Void>]?
+
+    init(on eventLoop: any EventLoop) {
+        self.eventLoop = eventLoop
+    }
+
+    /// The refusal for a new client; nil if the client may connect.
+    func refusal(isConsole: Bool) -> Refusal? {
+        if isNodeDraining { return .draining }
+        return operatorMoves == nil || isConsole ? nil : .unavailable("\(OperatorDrain.reason): use another one")
+    }
+
+    /// Moves the clients to other nodes at random times within the window, and refuses new clients. See
+    /// ``ClientConnection/move(retryAfter:nodes:)``.
+    func startNodeDrain(of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]) {
+        isNodeDraining = true
+        _ = scheduleMoves(of: clients, within: window, nodes: nodes)
+    }
+
+    /// Accepts clients again, unless an operator's drain is in effect.
+    func endNodeDrain() { isNodeDraining = false }
+
+    /// Like ``startNodeDrain(of:within:nodes:)``, with two differences: admin consoles stay connected, and the moves
+    /// can be cancelled.
+    func startOperatorDrain(of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]) {
+        cancelOperatorDrain()
+        operatorMoves = scheduleMoves(of: clients.filter { !$0.isConsole }, within: window, nodes: nodes)
+    }
+
+    /// Ends an operator's drain. Clients that have not moved yet stay.
+    func cancelOperatorDrain() {
+        for move in operatorMoves ?? [] { move.cancel() }
+        operatorMoves = nil
+    }
+
+    /// Refuses all new clients, and cancels the moves of an operator's drain. Call it when the loop stops.
+    func stop() {
+        isNodeDraining = true
+        cancelOperatorDrain()
+    }
+
+    private func scheduleMoves(
+        of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]
+    ) -> [Scheduled<Void>] {
+        let spread = min(window, Self.moveSpread).milliseconds
+        var timers: [Scheduled<Void>] = []
+        for connection in clients {
+            let pause = Duration.milliseconds(Int64.random(in: 0...max(0, spread)))
+            let delay = Int64.random(in: 0...max(0, window.milliseconds))
+            guard delay > 0 else {
+                connection.move(retryAfter: pause, nodes: nodes)
+                continue
+            }
+            timers.append(
+                eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(delay)) {
+                    connection.move(retryAfter: pause, nodes: nodes)
+                })
+        }
+        return timers
+    }
+}

@@ -1,0 +1,23 @@
+import NIOCore
+
+/// The open channels of one loop that have no session: HTTP connections, and TLS connections before their first
+/// request. Confined to its loop.
+final class SessionlessChannels {
+    private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
+
+    var all: [any Channel] { channels.values.map(\.channel) }
+
+    /// Tracks a channel and its permit until the connection closes or becomes a ``ClientConnection``.
+    func register(_ channel: any Channel, _ permit: ConnectionPermit) {
+        channels[ObjectIdentifier(channel)] = (channel, permit)
+    }
+
+    /// Stops tracking a connection and returns its permit. The caller must call `end()` on the permit when the
+    /// connection has closed and its work has finished.
+    func removePermit(of channel: any Channel) -> ConnectionPermit? {
+        channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
+    }
+
+    /// Stops tracking a connection that closed before it became a ``ClientConnection``, and ends its permit.
+    func removeClosed(_ channel: any Channel) { channels.removeValue(forKey: ObjectIdentifier(channel))?.permit.end() }
+}
