@@ -64,7 +64,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         self.opening = opening
         address = opening.address
         messageRate = MessageRate(at: loop.settings.clock().monotonic)
-        self.form = loop.index(of: form)
+        self.form = loop.encoder.index(of: form)
     }
 
     /// Called for a new connection on a channel, and when the bare socket of an open connection moves to a channel.
@@ -220,6 +220,10 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     /// Sends a notice to the client.
     func notify(_ notice: Notice) {}
+
+    /// Called by fan-out after it has written the shared bytes of a message. Writes the bytes that end the event for
+    /// this client, if its protocol has any.
+    func writeEnding(of item: Sequenced) {}
 
     func reply(_ reply: Reply, to reference: RequestReference) {}
 

@@ -261,7 +261,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .setReading(let isReading):
             if isReading { input.endPause(for: .dialect) } else { input.pause(for: .dialect) }
             setReading(mayRead)
-        case .updateEncoding: form = loop.index(of: loop.forms[Int(form)].with(dialect.encoding))
+        case .updateEncoding: form = loop.encoder.index(of: form, with: dialect.encoding)
         case .wake(let delay):
             dueTimer?.cancel()
             dueTimer = DueTimer(
@@ -307,7 +307,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Writes a large event. All clients on this loop that receive the event in the same encoding share its encoded
     /// body.
-    func write(_ parts: EventParts) { write(buffers: frame(parts, around: loop.body(of: parts, window: window))) }
+    func write(_ parts: EventParts) {
+        let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
+        write(buffers: frame(parts, around: body))
+    }
 
     /// Performs protocol adapter steps that do not answer a message from the client. The output of these steps does not
     /// count towards `unreadReplyLimit`.

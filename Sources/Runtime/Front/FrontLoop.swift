@@ -23,13 +23,9 @@ package final class FrontLoop {
     var logins: LoginService?
     let port: FrontPort
     var counters = FrontCounters()
-    var compressor: FrameCompressor
-    var bodyCache = BodyCache()
+    let encoder: MessageEncoder
     var hub = Hub()
     private(set) var sessions = SessionTable()
-    /// The encodings and framings that the clients of this loop use, by index. See ``WireForm``.
-    var forms: [WireForm] = []
-    let exchange: FrameExchange
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
     /// is not faster than separate calls.
     let sendRing: SendRing?
@@ -97,7 +93,6 @@ package final class FrontLoop {
         self.settings = settings
         self.services = services
         self.authentication = authentication
-        self.exchange = exchange
         self.logger = logger
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
@@ -105,7 +100,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
-        compressor = FrameCompressor(threshold: settings.compressionThreshold)
+        encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
@@ -598,7 +593,7 @@ package final class FrontLoop {
     private func ping() {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
-        bodyCache = BodyCache()
+        encoder.clearBodyCache()
         jobs.releaseSlowReads()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()

@@ -62,7 +62,7 @@ final class StreamConnection: ClientConnection {
         guard head == nil, notice.hasLargeMessage, let parts = stream.parts(of: notice) else {
             return perform(stream.steps(for: notice, on: nil))
         }
-        let body = loop.body(of: parts, window: nil)
+        let body = loop.encoder.body(of: parts, window: nil, counting: &loop.counters)
         write(buffers: body.buffers(head: parts.head, tail: parts.tail + stream.ending(of: parts.item)))
     }
 
@@ -81,10 +81,7 @@ final class StreamConnection: ClientConnection {
         if unanswered == 0 { releaseOutput() }
     }
 
-    /// Writes a message in two parts: the text encoded once for all connections, then a suffix for this connection.
-    func write(_ item: Sequenced, sharing text: ByteBuffer) {
-        guard stage == .open else { return }
-        enqueue(text)
+    override func writeEnding(of item: Sequenced) {
         let ending = stream.ending(of: item)
         if !ending.isEmpty { enqueue(ByteBuffer(bytes: ending), frames: 0) }
     }

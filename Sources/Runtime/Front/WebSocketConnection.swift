@@ -170,7 +170,7 @@ final class WebSocketConnection: DuplexConnection {
     // MARK: To the client
 
     override func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
-        loop.compressor.frame(opcode, message, window: window, counting: &loop.counters)
+        loop.encoder.frame(opcode, message, window: window, counting: &loop.counters)
     }
 
     override func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {

@@ -8,39 +8,12 @@ import NIOCore
 /// The ``Hub`` has a list of subscribers for each topic. Until the flush, the frames for those subscribers wait in one
 /// batch that they share (``SharedBatches``).
 extension FrontLoop {
-    /// Writes a message for all subscribers on a list. The subscribers share one batch of output, and the message is
-    /// added to the batch once per encoding (``WireForm``). Connections that cannot use the batch get the message
-    /// through their own queues.
-    func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
-        let batch = batches[list] ?? openBatch(for: members, of: list)
-        for form in members.formsInUse {
-            guard let frame = frame(of: item, in: form) else { continue }
-            batch.append(frame, in: form)
-            for connection in batch.excluded {
-                if let client = client(connection), client.form == form { client.write(frame) }
-            }
-        }
-        batch.countFrame()
-        if batch.byteCount > SharedBatch.byteLimit { sendBatch(of: list) }
-    }
-
-    private func openBatch(for members: Hub.List, of list: ListID) -> SharedBatch {
-        let batch = batches.open(list)
-        for form in members.formsInUse {
-            guard forms[Int(form)].isBatched else { continue }
-            for (connection, itsForm) in zip(members.connections, members.forms) where itsForm == form {
-                excludeFromBatch(connection)
-                batches[awaitedBy: connection] = list
-            }
-        }
-        scheduleFlush()
-        return batch
-    }
-
     // MARK: Lists
 
     func join(_ list: ListID, _ connection: ConnectionID) {
-        if case .branch = sessions.owner(of: connection) { return hub.join(list, connection, index(of: .branch)) }
+        if case .branch = sessions.owner(of: connection) {
+            return hub.join(list, connection, encoder.index(of: .branch))
+        }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
         // The list's unsent batch contains messages that were published before this connection subscribed, so the
@@ -78,7 +51,8 @@ extension FrontLoop {
         scheduleFlush()
     }
 
-    private func scheduleFlush() {
+    /// Schedules a flush for the end of this iteration of the event loop, unless one is already scheduled.
+    func scheduleFlush() {
         guard !isFlushScheduled else { return }
         isFlushScheduled = true
         eventLoop.assumeIsolated().execute { self.flush() }
@@ -87,7 +61,7 @@ extension FrontLoop {
     /// Sends everything that was written in this iteration of the event loop.
     private func flush() {
         isFlushScheduled = false
-        compressor.endTick()
+        encoder.resetCompressionBudget()
         // A write to one connection can trigger output to another, such as an ack. Defer such side effects until
         // everything is sent, or their output could land in the middle of a partly sent frame.
         deferringEffects {
@@ -101,7 +75,7 @@ extension FrontLoop {
 
     /// Sends the shared batch of a subscriber list to the connections that are waiting for it. If a connection has no
     /// other queued output, the batch goes directly to its socket.
-    private func sendBatch(of list: ListID) {
+    func sendBatch(of list: ListID) {
         guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {

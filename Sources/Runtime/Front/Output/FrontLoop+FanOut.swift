@@ -1,0 +1,65 @@
+import Broker
+import Dialects
+import Model
+import NIOCore
+
+extension FrontLoop {
+    /// Writes a message to every subscriber on a list. The steps are the same for each ``WireForm`` in use:
+    ///
+    /// 1. Encode the message once.
+    /// 2. If all subscribers get the same bytes, add the bytes to the list's batch (``SharedBatches``).
+    /// 3. Write the message to the own queue of each subscriber that does not get the batch.
+    ///
+    /// The next flush sends the batch and the queues. See `FrontLoop+Output.swift`.
+    func fanOut(_ item: Sequenced, to list: ListID) {
+        guard let members = hub.members(of: list) else { return }
+        let batch = batch(for: members, of: list)
+        for form in members.formsInUse {
+            var event = encoder.encode(item, in: form, counting: &counters)
+            if let batch, let bytes = event.bytes, encoder.isBatched(form) {
+                batch.append(bytes, in: form)
+                for session in batch.excluded {
+                    if let client = client(session), client.form == form { write(&event, to: .client(client)) }
+                }
+            } else {
+                for (session, itsForm) in zip(members.connections, members.forms) where itsForm == form {
+                    guard let owner = sessions.owner(of: session), let client = owner.client else { continue }
+                    // For a congested client, `admit` may put the message into the backlog instead.
+                    if client.admit(.event(item), for: session) { write(&event, to: owner) }
+                }
+            }
+        }
+        guard let batch else { return }
+        batch.countFrame()
+        if batch.byteCount > SharedBatch.byteLimit { sendBatch(of: list) }
+    }
+
+    /// Adds a message to the queue of one subscriber: the shared bytes, plus any bytes that belong to this subscriber
+    /// alone. A branch adds the id of its subscription, and an event stream adds its cursor.
+    private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
+        var bytes = event.bytes
+        if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
+            // Putting the id into the frame copies the message. A large message is queued in parts instead.
+            guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
+            bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
+        }
+        guard let bytes, let client = owner.client else { return }
+        client.write(bytes)
+        client.writeEnding(of: event.item)
+    }
+
+    /// Returns the list's unsent batch, and opens one if necessary. Returns nil if no subscriber can use a batch.
+    private func batch(for members: Hub.List, of list: ListID) -> SharedBatch? {
+        guard members.formsInUse.contains(where: { encoder.isBatched($0) }) else { return nil }
+        if let batch = batches[list] { return batch }
+        let batch = batches.open(list)
+        for form in members.formsInUse where encoder.isBatched(form) {
+            for (connection, itsForm) in zip(members.connections, members.forms) where itsForm == form {
+                excludeFromBatch(connection)
+                batches[awaitedBy: connection] = list
+            }
+        }
+        scheduleFlush()
+        return batch
+    }
+}

@@ -1,0 +1,124 @@
+import Dialects
+import Model
+import NIOCore
+import WebSocket
+
+/// One message, encoded for all subscribers that have one ``WireForm``. It lives only during the message's fan-out.
+struct SharedEvent {
+    let item: Sequenced
+    /// The bytes that every subscriber gets. Nil for ``WireForm/branch``, where they depend on the subscription.
+    let bytes: ByteBuffer?
+    /// What has been encoded for branches so far.
+    fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
+    fileprivate var branchFrames: [BranchFrameKey: ByteBuffer] = [:]
+}
+
+/// Branches with equal keys share one frame.
+private struct BranchFrameKey: Hashable {
+    let form: BranchForm
+    let window: DeflateWindow?
+}
+
+/// Turns messages into bytes for the clients of one loop. It encodes and compresses a message once for all receivers
+/// that can share the result. Confined to its loop.
+final class MessageEncoder {
+    /// The wire forms that the loop's clients use, by index.
+    private var forms: [WireForm] = []
+    private let exchange: FrameExchange
+    private var compressor: FrameCompressor
+    private var bodyCache = BodyCache()
+
+    /// - Parameter compressionThreshold: messages with fewer bytes are not compressed.
+    init(exchange: FrameExchange, compressionThreshold: Int) {
+        self.exchange = exchange
+        compressor = FrameCompressor(threshold: compressionThreshold)
+    }
+
+    // MARK: Wire forms
+
+    /// Returns the index of a wire form. Adds the form to the table if it is new.
+    func index(of form: WireForm) -> WireForm.Index {
+        if let known = forms.firstIndex(of: form) { return WireForm.Index(known) }
+        precondition(forms.count <= Int(WireForm.Index.max), "too many wire forms")
+        forms.append(form)
+        return WireForm.Index(forms.count - 1)
+    }
+
+    /// Returns the index of the form that has the framing of `form`, but another event encoding.
+    func index(of form: WireForm.Index, with encoding: EventEncoding) -> WireForm.Index {
+        index(of: forms[Int(form)].with(encoding))
+    }
+
+    /// See ``WireForm/isBatched``.
+    func isBatched(_ form: WireForm.Index) -> Bool { forms[Int(form)].isBatched }
+
+    // MARK: Fan-out
+
+    /// Encodes a message for all subscribers that have the wire form `form`. If another loop has just encoded it in the
+    /// same way, reuses those bytes.
+    func encode(_ item: Sequenced, in form: WireForm.Index, counting counters: inout FrontCounters) -> SharedEvent {
+        let bytes: ByteBuffer?
+        switch forms[Int(form)] {
+        case .frame(let encoding, let window):
+            bytes = exchange.bytes(of: item.sequence, in: .frame(encoding, window: window)) {
+                counters[.encodings] += 1
+                return compressor.frame(encoding.opcode, encoding.encode(item), window: window, counting: &counters)
+            }
+        case .unframed(let encoding), .stream(let encoding):
+            bytes = exchange.bytes(of: item.sequence, in: .unframed(encoding)) {
+                counters[.encodings] += 1
+                return ByteBuffer(bytes: encoding.encode(item))
+            }
+        case .branch: bytes = nil
+        }
+        return SharedEvent(item: item, bytes: bytes)
+    }
+
+    /// Returns the frame of an event for one branch. The event keeps the body and the frame for further branches.
+    func frame(
+        of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, counting counters: inout FrontCounters
+    ) -> ByteBuffer {
+        let key = BranchFrameKey(form: form, window: window)
+        if let known = event.branchFrames[key] { return known }
+        let body: [UInt8]
+        if let known = event.branchBodies[form.body] {
+            body = known
+        } else {
+            counters[.encodings] += 1
+            body = form.body.encode(event.item)
+            event.branchBodies[form.body] = body
+        }
+        let frame = compressor.frame(form.body.opcode, form.text(around: body), window: window, counting: &counters)
+        event.branchFrames[key] = frame
+        return frame
+    }
+
+    // MARK: Single receivers
+
+    /// Creates the WebSocket frame of a message that goes to only one client.
+    func frame(
+        _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
+    ) -> ByteBuffer {
+        compressor.frame(opcode, message, window: window, counting: &counters)
+    }
+
+    /// Returns the body of a large event from the cache. On a cache miss, encodes and compresses the body, and caches
+    /// it.
+    func body(of parts: EventParts, window: DeflateWindow?, counting counters: inout FrontCounters) -> SharedBody {
+        if let known = bodyCache.body(of: parts, window: window) { return known }
+        counters[.encodings] += 1
+        let text = parts.body.encode(parts.item)
+        let compressed = compressor.compress(text, window: window, counting: &counters)
+        let body = SharedBody(compressed ?? text, isCompressed: compressed != nil)
+        bodyCache.insert(body, of: parts, window: window)
+        return body
+    }
+
+    // MARK: Limits
+
+    /// Resets the limit on how many bytes the loop compresses. Call it at every flush.
+    func resetCompressionBudget() { compressor.endTick() }
+
+    /// Drops the cached bodies of large events.
+    func clearBodyCache() { bodyCache = BodyCache() }
+}
