@@ -155,7 +155,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         closeTimer.take()?.cancel()
         // Stop writing to the descriptor, which may already belong to another connection. The client's remaining
         // requests could otherwise cause a message to be sent there.
-        if let connection { loop.stopDirectSend(connection) }
+        if let connection { loop.directSender.disallow(connection) }
         _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }

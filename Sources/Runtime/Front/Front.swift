@@ -34,7 +34,7 @@ package struct Front: Sendable {
                 if index == 0, !webhookClients.isEmpty, let loop = port.confined {
                     loop.webhooks = WebhookDriver(webhookClients, on: loop, logger: logger)
                 }
-                return (port, port.confined?.sendRing == nil)
+                return (port, port.confined?.directSender.hasRing != true)
             }.get()
             ports.append(port)
             if lacksRing { lackingRings += 1 }

@@ -26,18 +26,12 @@ package final class FrontLoop {
     let encoder: MessageEncoder
     var hub = Hub()
     private(set) var sessions = SessionTable()
-    /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
-    /// is not faster than separate calls.
-    let sendRing: SendRing?
     /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch. Every
     /// delivery accesses this property, so Swift's exclusivity checks are off to save time. That is safe because
     /// accesses never overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
-    var isFlushScheduled = false
-    /// The connections that have unsent frames in their own output queues.
-    var unflushed: [ClientConnection] = []
-    /// The socket of each connection, by connection index, if fan-out may write to that socket directly.
-    var descriptors: ContiguousArray<CInt> = []
+    var flushQueue = FlushQueue()
+    let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
@@ -94,7 +88,7 @@ package final class FrontLoop {
         self.services = services
         self.authentication = authentication
         self.logger = logger
-        sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
+        directSender = DirectSender(ring: settings.sendBatching.wantsRing ? SendRing() : nil)
         pause = LoopPause(on: eventLoop)
         drain = LoopDrain(on: eventLoop)
         handshakes = HandshakeScheduler(pause: pause)
@@ -178,7 +172,7 @@ package final class FrontLoop {
         let end = reason.map { SessionEnd(at: settings.clock().wall, because: $0) }
         shard.closed(connection, because: end, into: &effects)
         executeEffects()
-        stopDirectSend(connection)
+        directSender.disallow(connection)
         sessions.remove(connection)
         for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
@@ -546,7 +540,7 @@ package final class FrontLoop {
             polling.stop()
             port.wake()
         }
-        if !isFlushScheduled { endTurn() }
+        if !flushQueue.isScheduled { endTurn() }
         scheduleWakeUp()
     }
 

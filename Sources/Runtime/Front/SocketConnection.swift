@@ -40,7 +40,7 @@ final class SocketConnection: DuplexConnection {
         writeLastMessage(code: code, reason)
         loop.excludeFromBatch(connection)
         flush()
-        loop.stopDirectSend(connection)
+        loop.directSender.disallow(connection)
         guard stage == .open else { return }
         stage = .closing
         setReading(true)

@@ -154,7 +154,7 @@ final class StreamConnection: ClientConnection {
     private func end() {
         releaseOutput()
         flush()
-        if let connection { loop.stopDirectSend(connection) }
+        if let connection { loop.directSender.disallow(connection) }
         guard stage == .open else { return }
         stage = .closing
         transport?.afterWrites { self.closeNow() }

@@ -262,6 +262,6 @@ final class WebSocketConnection: DuplexConnection {
         FrameEncoder.close(code, reason: reason, into: &frame)
         write(ByteBuffer(bytes: frame))
         flush()
-        if let connection { loop.stopDirectSend(connection) }
+        if let connection { loop.directSender.disallow(connection) }
     }
 }

@@ -16,7 +16,7 @@ extension ClientConnection {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
         count(bytes.readableBytes, frames)
-        if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
+        if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
         sendOrScheduleQueue()
@@ -36,7 +36,7 @@ extension ClientConnection {
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
         let size = buffers.reduce(0) { $0 + $1.readableBytes }
         count(size, 1)
-        if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
+        if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
         outbound.queue += buffers
         outbound.queuedBytes += size
         sendOrScheduleQueue()
@@ -56,7 +56,7 @@ extension ClientConnection {
     func queueRest(of bytes: ByteBuffer, after count: Int, frames: Int) {
         guard stage == .open, let connection, transport != nil else { return }
         self.count(bytes.readableBytes, frames)
-        loop.stopDirectSend(connection)
+        loop.directSender.disallow(connection)
         var rest = bytes
         rest.moveReaderIndex(forwardBy: count)
         outbound.queue.append(rest)
@@ -67,7 +67,7 @@ extension ClientConnection {
     /// Handles a broken socket: drops the output, and closes the socket after the loop has finished its current work.
     func closeBrokenSocket() {
         guard let connection else { return }
-        loop.stopDirectSend(connection)
+        loop.directSender.disallow(connection)
         _ = outbound.drain()
         guard stage != .closed else { return }
         // Keep the session open while it has postponed requests. A client may send requests and close its socket
@@ -142,7 +142,7 @@ extension ClientConnection {
         guard let connection, let descriptor = outbound.descriptor, stage == .open, outbound.isDirect,
             outbound.queue.isEmpty, backlog == nil, transport != nil
         else { return }
-        loop.allowDirectSend(connection, descriptor)
+        loop.directSender.allow(connection, descriptor)
     }
 
     private func channelHasFinished() {
