@@ -163,8 +163,3 @@ package struct MessageRate {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }
 }
-
-extension ClientConnection {
-    /// Unsent bytes, in this connection's queue and in the channel.
-    var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
-}

@@ -102,7 +102,3 @@ package struct FrontSettings: Sendable {
         monotonic: MonotonicTime(nanoseconds: nanoseconds(of: .monotonic)),
         wall: SystemCalendar.shared.wall)
 }
-
-extension Duration {
-    var timeAmount: TimeAmount { .nanoseconds(nanoseconds) }
-}

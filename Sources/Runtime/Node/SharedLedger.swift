@@ -313,40 +313,6 @@ package final class LoopLedger: Ledger, Sendable {
     }
 }
 
-extension Refusal {
-    /// Converts the sequencer's refusal to the one that clients receive.
-    package init(_ refusal: SequencerRefusal, _ topic: TopicName, key: String? = nil) {
-        switch refusal {
-        case .topicUnknown: self = .topicUnknown(topic)
-        case .topicExists: self = .topicExists(topic)
-        case .topicChanged: self = .changedConcurrently(topic)
-        case .notAStream:
-            self = .invalidMessage("topic \"\(topic)\" is now a table: publish with a \"key\"")
-        case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)
-        case .rowHiddenFromOwner:
-            self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
-        case .rowUnknown: self = .rowUnknown(topic, key ?? "")
-        case .rowLimit(let limit):
-            self = .unavailable(
-                "this node has reached its limit of \(limit) table rows (large rows count as several): "
-                    + "delete unused tables"
-                    + (limit < SequencerSettings().rows ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
-        case .tooManyDeletions:
-            self = .unavailable(
-                "the owner of topic \"\(topic)\" has deleted too many topics: reuse the name of a deleted topic, "
-                    + "try again later, or give the nodes more memory (limits.memory-bytes)")
-        case .indexFull:
-            self = .unavailable(
-                "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "
-                    + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
-        case .shortOfMemory:
-            self = .unavailable(
-                "this node has no memory for new topics or rows: delete unused topics and tables, "
-                    + "or give the nodes more memory (limits.memory-bytes)")
-        }
-    }
-}
-
 /// The control plane's access to the shared sequencer (``SharedLedger``).
 package final class PeerLedger: ReplicaLedger, Sendable {
     private let shared: SharedLedger

@@ -4,6 +4,9 @@ import NIOCore
 /// Output of a connection (see ``Outbound``). Everything is sent in the order in which it was written, including
 /// acknowledgements and pongs.
 extension ClientConnection {
+    /// Unsent bytes, in this connection's queue and in the channel.
+    var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
+
     /// Writes frames that only this connection receives.
     func write(_ bytes: ByteBuffer, frames: Int = 1) {
         guard stage == .open, let connection else { return }

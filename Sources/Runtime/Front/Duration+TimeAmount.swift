@@ -1,0 +1,6 @@
+import Model
+import NIOCore
+
+extension Duration {
+    var timeAmount: TimeAmount { .nanoseconds(nanoseconds) }
+}

@@ -1,0 +1,18 @@
+import Broker
+import Model
+
+extension ShardSettings {
+    /// Takes the limits from the configuration.
+    init(_ configuration: NodeConfiguration) {
+        self.init()
+        messageBytes = configuration.limits.messageBytes
+        if let shares = configuration.memoryShares { (topics, topicCeiling) = (shares.topics, shares.topicCeiling) }
+        subscriptionsPerConnection = configuration.limits.subscriptions
+        requestsPerSecond = configuration.limits.requestsPerSecond
+        requestBurst = configuration.limits.requestBurst
+        excessLimit = configuration.limits.excess
+        firstMessageLimit = configuration.limits.firstMessage
+        defaultPermission = configuration.defaultPermission
+        defaultRetention = configuration.defaultRetention
+    }
+}
