@@ -12,7 +12,7 @@ extension Log {
     /// Call it every few seconds, and every second while the disk is full. Each call rewrites at most one segment.
     package mutating func compact(at now: WallTime) throws(StorageError) -> CompactionSummary {
         var (done, ticket) = try beginCompaction(at: now)
-        if let ticket { done.add(try completeCompaction(ticket.perform(on: storage))) }
+        if let ticket { try completeCompaction(ticket.perform(on: storage), into: &done) }
         return done
     }
 
@@ -31,16 +31,24 @@ extension Log {
             if ticket != nil { compaction.start() }
             return (done, ticket)
         }
-        let outcome: Result<CompactionSummary, StorageError>
-        do { outcome = .success(try makeRoom()) } catch { outcome = .failure(error) }
+        var roomError: StorageError?
+        do { try makeRoom(into: &done) } catch { roomError = error }
         try reserve.refill(in: storage)
-        done.add(try outcome.get())
+        if let roomError { throw roomError }
         return (done, nil)
     }
 
     /// Completes a compaction: deletes the segments that hold no retained messages. If a segment was rewritten,
     /// replaces its old file with the new one.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
+        var done = CompactionSummary()
+        try completeCompaction(outcome, into: &done)
+        return done
+    }
+
+    private mutating func completeCompaction(
+        _ outcome: CompactionOutcome, into done: inout CompactionSummary
+    ) throws(StorageError) {
         compaction.markIdle()
         let ticket = outcome.ticket
         if outcome.hasCheckpoint, let (sync, name, _) = ticket.checkpoint {
@@ -53,14 +61,12 @@ extension Log {
             throw error
         }
         compaction.lengths = outcome.lengths
-        var done = CompactionSummary()
         for number in ticket.dead where segments.contains(number) && !isInRepair(number) {
             try drop(number)
             done.dropped += 1
         }
         if let number = outcome.suspect { markSuspect(number) }
-        if let draft = outcome.draft, try install(draft) { done.rewritten = 1 }
-        return done
+        if let draft = outcome.draft, try install(draft) { done.rewritten += 1 }
     }
 
     /// Collects what must be written for a compaction. Returns nil if there is nothing to do.
@@ -182,20 +188,18 @@ extension Log {
 // Compaction on a full disk.
 extension Log {
     /// Deletes and rewrites segments to free space. The required writes may use the disk reserve.
-    private mutating func makeRoom() throws(StorageError) -> CompactionSummary {
+    private mutating func makeRoom(into done: inout CompactionSummary) throws(StorageError) {
         try syncNow()
-        var done = CompactionSummary()
-        done.dropped = try dropCovered()
+        done.dropped += try dropCovered()
         if let active = segments.active, isSparse(active), active.size >= Segment.markInterval {
             try withReserve { log throws(StorageError) in try log.endSegment() }
         }
-        guard let ticket = nextCompaction() else { return done }
+        guard let ticket = nextCompaction() else { return }
         var outcome = ticket.perform(on: storage)
         if outcome.error == .full || outcome.lacksRoom, try reserve.release(in: storage) {
             outcome = ticket.perform(on: storage)
         }
-        done.add(try completeCompaction(outcome))
-        return done
+        try completeCompaction(outcome, into: &done)
     }
 
     /// Deletes the segments that hold no retained messages and that the last checkpoint already covers. This needs no
@@ -212,13 +216,5 @@ extension Log {
         }
         for number in covered { try drop(number) }
         return covered.count
-    }
-}
-
-extension CompactionSummary {
-    fileprivate mutating func add(_ other: CompactionSummary) {
-        dropped += other.dropped
-        rewritten += other.rewritten
-        forgotten += other.forgotten
     }
 }
