@@ -58,6 +58,9 @@ package struct FrontCounters: Equatable, Sendable {
         /// Answers from consumer group members, such as acks, that this loop dropped because its ``GroupInbox`` was
         /// full.
         case groupAnswersDropped
+        /// The connections and the subscriptions that exist at present. The loop does not update these two values.
+        /// ``FrontPort/figures()`` fills them in.
+        case openConnections, activeSubscriptions
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }

@@ -167,9 +167,10 @@ package struct FrontPort: Sendable {
     /// Counters and current sizes of the loop.
     package func figures() async -> FrontFigures {
         await ask { loop in
-            FrontFigures(
-                counters: loop.counters, shard: loop.shardCounters, connections: loop.sessions.clientCount,
-                subscriptions: loop.subscriptionCount)
+            var counters = loop.counters
+            counters[.openConnections] = UInt64(clamping: loop.sessions.clientCount)
+            counters[.activeSubscriptions] = UInt64(clamping: loop.subscriptionCount)
+            return FrontFigures(counters: counters, shard: loop.shardCounters)
         } ?? FrontFigures()
     }
 
@@ -203,21 +204,5 @@ package struct FrontPort: Sendable {
                 continuation.resume()
             }
         }
-    }
-}
-
-/// Counters and current sizes of one loop or several.
-package struct FrontFigures: Sendable, Equatable {
-    package var counters = FrontCounters()
-    package var shard = ShardCounters()
-    package var connections = 0
-    package var subscriptions = 0
-
-    /// Adds the figures of another loop.
-    mutating func add(_ other: FrontFigures) {
-        counters.add(other.counters)
-        shard.add(other.shard)
-        connections += other.connections
-        subscriptions += other.subscriptions
     }
 }

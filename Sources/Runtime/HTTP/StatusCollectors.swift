@@ -12,11 +12,7 @@ struct StatusCollectors: Sendable {
     let cluster: SharedCollector<ClusterStatus>
 
     init(fronts: [FrontPort], services: any NodeServices, drain: OperatorDrain) {
-        let figures = SharedCollector<FrontFigures> {
-            var sum = FrontFigures()
-            for front in fronts { sum.add(await front.figures()) }
-            return sum
-        }
+        let figures = SharedCollector<FrontFigures> { await FrontFigures.sum(of: fronts) }
         self.figures = figures
         metrics = SharedCollector<String> {
             let sum = await figures.next()

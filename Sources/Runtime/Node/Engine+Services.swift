@@ -104,8 +104,7 @@ extension Engine: NodeServices {
     package func report(reply: @escaping @Sendable (Result<StatusReport, Refusal>) -> Void) {
         let share = usage.processorShare(at: settings.clock().monotonic)
         Task {
-            var sum = FrontFigures()
-            for port in self.loops.all { sum.add(await port.figures()) }
+            let sum = await FrontFigures.sum(of: self.loops.all)
             let status = await self.clusterStatus()
             let topics = self.ledger.read { $0.registry.publicCount }
             let figures = NodeFigures(

@@ -268,10 +268,9 @@ package final class Engine: Sendable {
         let now = settings.clock()
         guard recent.withLock({ $0.isDue(at: now.monotonic) }) else { return }
         await forgetManyDeletedNames()
-        var sum = FrontFigures()
-        for port in loops.all { sum.add(await port.figures()) }
+        let sum = await FrontFigures.sum(of: loops.all)
         let published = ledger.read { $0.sequence }
-        recent.withLock { [sum] in
+        recent.withLock {
             $0.add(published: published, delivered: sum.shard[.delivered], connections: sum.connections, at: now)
         }
     }
