@@ -70,11 +70,11 @@ struct MemoryGuard: Sendable {
     /// Closes the connections that use the most memory. Returns false if it has closed none.
     private func evict(used: Int, isEmergency: Bool) async -> Bool {
         var memory: [ConnectionMemory] = []
-        var places: [(loop: Int, target: EvictionTarget)] = []
+        var candidates: [(loop: Int, target: EvictionTarget)] = []
         for (loop, port) in ports.enumerated() {
             for candidate in await port.evictionCandidates() {
                 memory.append(candidate.memory)
-                places.append((loop, candidate.target))
+                candidates.append((loop, candidate.target))
             }
         }
         let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit, isEmergency: isEmergency)
@@ -87,7 +87,7 @@ struct MemoryGuard: Sendable {
             metadata: metadata)
         await withDiscardingTaskGroup { group in
             for (loop, port) in ports.enumerated() {
-                let targets = chosen.filter { places[$0].loop == loop }.map { places[$0].target }
+                let targets = chosen.filter { candidates[$0].loop == loop }.map { candidates[$0].target }
                 group.addTask { await port.evict(targets) }
             }
         }
