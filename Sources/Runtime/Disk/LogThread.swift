@@ -80,7 +80,7 @@ package final class LogThread: Sendable {
     ///
     /// - Parameters:
     ///   - clocks: reads the monotonic clock and the wall clock.
-    ///   - notify: called on the log thread.
+    ///   - notify: called on the log thread. A node passes ``LogMonitor/handle(_:)``, which forwards each notice.
     package init(
         log: Log, storage: any Storage, settings: Settings = Settings(), clocks: @escaping @Sendable () -> Now,
         notify: @escaping @Sendable (Notice) -> Void
