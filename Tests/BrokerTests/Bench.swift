@@ -30,6 +30,8 @@ final class Bench {
     var records: [String] = []
     /// The peer messages to event loops of other nodes.
     var peerMessages: [(peerMessage: PeerMessage, node: NodeID, loop: Int)] = []
+    /// If false, the test must call the shard's method `sendingConfirmed` itself.
+    var confirmsSending = true
     /// What is measured for clients that do not answer pings.
     var silent: [ConnectionID: OutputState] = [:]
     /// Pings without an answer.
@@ -252,6 +254,7 @@ final class Bench {
             precondition(loop == 0, "there is one loop")
             if !losesPeerMessage(peerMessage) { localPeerMessages.append(peerMessage) }
         case .peerMessage(let peerMessage, let node, let loop): peerMessages.append((peerMessage, node, loop))
+        case .confirmSending: if confirmsSending { run { $0.sendingConfirmed(into: &$1) } }
         case .presence(let id, let name, let limit): listPresence(id, name, limit)
         case .hold(let connection): heard[connection, default: []].append("held")
         case .release(let connection): heard[connection, default: []].append("released")

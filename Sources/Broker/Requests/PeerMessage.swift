@@ -63,6 +63,17 @@ package enum PeerMessage: Sendable {
         }
     }
 
+    /// Whether this message is queued even if clients have filled the queue to the peer.
+    ///
+    /// This is true for the messages that take rights away or confirm such a change. Ordinary clients cannot cause many
+    /// of them: only admins send instructions, and an event loop runs one round of probes at a time.
+    package var mayUseReserve: Bool {
+        switch self {
+        case .instruction, .registryProbe, .registryProgress: true
+        default: false
+        }
+    }
+
     /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
         switch self {

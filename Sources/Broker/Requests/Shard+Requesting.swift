@@ -154,7 +154,9 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        case .numbering, .instruction, .census, .counted: break
+        // A node that is too old to read instructions has no clients that follow them.
+        case .instruction: if ledger.lowestWireVersion >= peerMessage.needs { instructions.noteLoss() }
+        case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break
         }
     }

@@ -46,7 +46,15 @@ extension Shard {
             return turn.refuse(.invalidMessage(reason), connection, reference)
         }
         sendToAllLoops(.instruction(instruction), &turn)
-        turn.answer(.instructed, connection, reference)
+        sessions[sessionIndex].deferReply()
+        instructions.append(connection, reference, &turn)
+    }
+
+    /// Handles the result of a `.confirmSending` effect.
+    package func sendingConfirmed(into effects: inout [ShardEffect]) {
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        instructions.answerOldest(&sessions, &turn)
     }
 
     func distribute(_ instruction: UserInstruction, _ turn: inout Turn) {

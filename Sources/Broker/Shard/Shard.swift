@@ -30,6 +30,7 @@ package final class Shard {
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
     var numbering = Numbering()
+    var instructions = PendingInstructions()
     var presence: Presence
     var requests: RequestRouter
     var groups: QueueGroups

@@ -71,6 +71,9 @@ package enum ShardEffect: Sendable {
     /// Sends a message to an event loop of any node, including this one. The destination shard gets it through `route`.
     /// If the message cannot be delivered, `lost` is called on this shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
+    /// Waits until each earlier peer message has been queued for its node or passed to `lost`. Then call the shard's
+    /// method `sendingConfirmed`.
+    case confirmSending
     /// Lists the members who are present in a topic. If there are more than `limit`, the result contains only their
     /// number. Pass the result to the shard's method `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)

@@ -131,7 +131,7 @@ struct TopicConfirmations {
     /// stops waiting for this probe's peer.
     ///
     /// If all nodes can read probes, the round keeps waiting. The probe may have been lost because the queue to the
-    /// peer is full. Any client can fill that queue, and must not be able to skip the confirmation that way.
+    /// peer is full, and that is no reason to skip the confirmation.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil

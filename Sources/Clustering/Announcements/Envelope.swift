@@ -15,16 +15,19 @@ package struct Envelope: Equatable, Sendable {
     package let returnPolicy: ReturnPolicy
     /// The minimum wire format version that the receiver needs to decode the content.
     package let needs: UInt8
+    /// Whether the message may use the room that ``ReplicationSettings/reservedPeerMessageBytes`` sets aside.
+    package let mayUseReserve: Bool
 
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
-        needs: UInt8 = WireVersions.peerMessages, _ bytes: [UInt8]
+        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
         self.sender = sender
         self.returnPolicy = returnPolicy
         self.needs = needs
+        self.mayUseReserve = mayUseReserve
         self.bytes = bytes
     }
 }

@@ -134,11 +134,12 @@ extension Replication {
     /// alive. If a message cannot be queued, it goes back to the sending loop with `peerMessageReturned`. If the peer
     /// becomes unreachable later, the message's ``ReturnPolicy`` decides whether the message goes back.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
+        let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,
             lanes[index].version >= envelope.needs,
             !lanes[index].isSilent || envelope.returnPolicy == .never,
             envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
-            lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes)
+            lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes + reserve)
         else { return turn.effects.append(.peerMessageReturned(envelope)) }
         flush(in: &turn)
     }

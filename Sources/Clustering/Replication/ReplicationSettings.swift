@@ -89,6 +89,9 @@ package struct ReplicationSettings: Sendable {
     /// The size limit, in bytes, of the queue in which messages for one peer's event loops wait to be sent. If the
     /// queue is full, further messages go back to the event loops that sent them.
     package var peerMessageBytes = 16 * 1_024 * 1_024
+    /// Room beyond ``peerMessageBytes``, in bytes, for the messages that enforce permissions. Ordinary clients can fill
+    /// the rest of the queue with requests, but they cannot fill this room.
+    package var reservedPeerMessageBytes = 4 * 1_024 * 1_024
     /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
     /// fetched again later.
     package var earlyBytes = 1_024 * 1_024

@@ -41,6 +41,7 @@ extension FrontLoop {
         case .peerMessage(let peerMessage, let node, let loop):
             if case .reply(_, let payload, _, _) = peerMessage { queuedReplies.add(payload) }
             services.send(peerMessage, to: node, loop: loop, from: index)
+        case .confirmSending: services.afterSending { [port] in port.run { $0.sendingConfirmed() } }
         case .presence(let id, let topic, let limit):
             enqueue(id, as: .presenceList) { [services, port] in
                 services.presence(of: topic, limit: limit) { result in port.run { $0.presenceListed(id, result) } }

@@ -471,6 +471,11 @@ package final class FrontLoop {
         }
     }
 
+    func sendingConfirmed() {
+        shard.sendingConfirmed(into: &effects)
+        executeEffects()
+    }
+
     func returnUndelivered(_ peerMessage: PeerMessage) {
         shard.lost(peerMessage, at: settings.clock(), into: &effects)
         executeEffects()

@@ -63,6 +63,26 @@ struct PeerMessageTests {
         #expect(bench.right.ledger.registry.entries[topic] != nil && bench.right.peerMessages.count < 30)
     }
 
+    @Test("can use a reserve, which a flood of other messages cannot fill")
+    func reserve() {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 2 * LaneFrame.targetBytes
+        settings.peerMessageBytes = LaneFrame.targetBytes
+        settings.reservedPeerMessageBytes = 4
+        var bench = bench(settings)
+        let right = bench.right.id
+        let flood = envelope(String(repeating: "x", count: LaneFrame.targetBytes), to: right)
+        for _ in 0..<10 { bench.left.act { $0.route(flood, in: &$1) } }
+        #expect(!bench.left.lost.isEmpty)
+        for (text, mayUseReserve) in [("a", false), ("stop", true), ("b", true)] {
+            let message = Envelope(to: right, loop: 0, from: 0, mayUseReserve: mayUseReserve, Array(text.utf8))
+            bench.left.act { $0.route(message, in: &$1) }
+        }
+        #expect(bench.left.lost.suffix(2).map { String(decoding: $0.bytes, as: UTF8.self) } == ["a", "b"])
+        bench.settle()
+        #expect(bench.right.peerMessages.last == "stop")
+    }
+
     @Test("are returned if the peer is unknown, unreachable or too old, or if the buffer is full")
     func lost() {
         var settings = ReplicationSettings()

@@ -124,7 +124,8 @@ package final class VirtualProcess {
         post(
             .peerMessage(
                 Envelope(
-                    to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, peerMessage.encoded)))
+                    to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy,
+                    mayUseReserve: peerMessage.mayUseReserve, peerMessage.encoded)))
     }
 
     /// Registers filters of an event loop without any client.
