@@ -246,10 +246,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
             submit(&requests)
-            writeReply(frame(opcode, text))
+            writeReply(frame(opcode, text, mayCompress: dialect.compressesReplies))
         case .sendBinary(let bytes):
             submit(&requests)
-            writeReply(frame(.binary, bytes))
+            writeReply(frame(.binary, bytes, mayCompress: dialect.compressesReplies))
         case .close(1000, let reason):
             // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may be
             // postponed as usual, so close only after they have run.
@@ -290,8 +290,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     override func notify(_ notice: Notice) {
         if case .tokenExpiring = notice { renewLogin() }
         if notice.hasLargeMessage, let parts = dialect.parts(of: notice) { return write(parts) }
-        guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
-        if let text = translator.encode(notice) { write(frame(.text, text)) }
+        let mayCompress = notice.deliversOneMessage
+        guard let translator else {
+            return performUnrequested(dialect.steps(for: notice, on: nil), mayCompress: mayCompress)
+        }
+        if let text = translator.encode(notice) { write(frame(.text, text, mayCompress: mayCompress)) }
     }
 
     /// Sends a notice of an additional session (``BranchID``) to the client, unless that session has ended.
@@ -301,7 +304,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if item.isLarge {
             write(EventParts(item, in: form))
         } else {
-            write(frame(form.body.opcode, form.text(of: item)))
+            write(frame(form.body.opcode, form.text(of: item), mayCompress: true))
         }
     }
 
@@ -314,12 +317,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Performs protocol adapter steps that do not answer a message from the client. The output of these steps does not
     /// count towards `unreadReplyLimit`.
-    private func performUnrequested(_ steps: [DialectStep]) {
+    private func performUnrequested(_ steps: [DialectStep], mayCompress: Bool = false) {
         var requests: [(connection: ConnectionID, request: Request)] = []
         for step in steps {
             switch step {
-            case .send(let text): write(frame(.text, text))
-            case .sendBinary(let bytes): write(frame(.binary, bytes))
+            case .send(let text): write(frame(.text, text, mayCompress: mayCompress))
+            case .sendBinary(let bytes): write(frame(.binary, bytes, mayCompress: mayCompress))
             default: perform(step, .text, &requests)
             }
         }
@@ -331,7 +334,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if case .subscribed = reply { backlog?.stopKeepingReplies() }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
-            for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
+            for answer in translator.encode(reply, to: reference) {
+                writeReply(frame(opcode, answer, mayCompress: dialect.compressesReplies))
+            }
             if let connection, stage == .open {
                 submitDialectRequests(translator.requestsAfterReply().map { (connection, $0) })
             }
@@ -346,11 +351,15 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Frames a message that goes only to this client. The default implementation returns the bytes unchanged, because
     /// only WebSocket needs a frame.
-    func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
+    ///
+    /// - Parameter mayCompress: must be false if the bytes can contain the data of several users. Repeated text
+    ///   compresses better. So the compressed size, which the metrics show, would tell one of these users whether her
+    ///   text matches another user's secret (the CRIME attack).
+    func frame(_ opcode: Opcode, _ message: [UInt8], mayCompress: Bool) -> ByteBuffer {
         ByteBuffer(bytes: message)
     }
 
-    /// Like ``frame(_:_:)``, but for a large event. The event's shared body is not copied.
+    /// Like ``frame(_:_:mayCompress:)``, but for a large event. The event's shared body is not copied.
     func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
         body.buffers(head: parts.head, tail: parts.tail)
     }
@@ -403,7 +412,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Writes the protocol's final message to the client, if the protocol has one. Call it just before closing.
     func writeLastMessage(code: UInt16, _ reason: String) {
         discardBacklog()
-        if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) { write(frame(.binary, message)) }
+        if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) {
+            write(frame(.binary, message, mayCompress: false))
+        }
     }
 
     // MARK: Passwords
