@@ -477,6 +477,23 @@ def test_recovery_continues_with_pushes_after_300_publications(nodes, raw, name)
     assert [each["offset"] for each in found] == list(range(1, 701))
 
 
+@pytest.mark.parametrize("secret", ["short", "long" * 2_000], ids=["short", "long"])
+def test_a_long_recovery_leaves_out_publications_that_skip_history(nodes, raw, name, secret):
+    call(nodes[0], "broadcast", channels=[name] * 310, data=0)
+    publish(nodes[0], name, secret, skip_history=True)
+    ann = raw(nodes[0], "ann")
+    assert data_of(ann.recover(name, {"offset": 0, "epoch": ""})) == [0] * 300
+    publish(nodes[0], name, f"new {secret}", skip_history=True)
+    assert [ann.push()["pub"]["data"] for _ in range(11)] == [0] * 10 + [f"new {secret}"]
+
+
+def test_a_subscriber_with_a_filter_gets_new_publications_that_skip_history(nodes, raw, name):
+    ann = raw(nodes[0], "ann")
+    ann.ask("subscribe", channel=name, tf={"key": "sold", "cmp": "nex"})
+    publish(nodes[0], name, 1, skip_history=True)
+    assert ann.push()["pub"]["data"] == 1
+
+
 def test_a_single_node_recovers_its_clients_after_a_crash(tmp_path, raw):
     with Cluster(1, *flags(tmp_path)) as (node,):
         position = dict([publish(node, "a", number) for number in (1, 2)][0])

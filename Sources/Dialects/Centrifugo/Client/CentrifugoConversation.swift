@@ -298,7 +298,7 @@ package final class CentrifugoConversation: Dialect {
         case .opened(let session, _, _):
             client = session
             if case .requested(let request) = stage { connect(request, id: 0) }
-        case .event(let item): outbox.send(encoding.encode(item))
+        case .event(let item) where mayPush(item): outbox.send(encoding.encode(item))
         case .presence(let event): subscriptions[event.key.scope.topic]?.push(event, &outbox)
         case .gap(let topic, _) where isSettled(topic) && subscriptions[topic]?.isPositioned == true:
             subscriptions.end(topic, .insufficientState, &outbox)
@@ -309,6 +309,20 @@ package final class CentrifugoConversation: Dialect {
         default: break
         }
         return outbox.drainSteps()
+    }
+
+    package func parts(of notice: Notice) -> EventParts? {
+        guard case .event(let item) = notice, mayPush(item) else { return nil }
+        return EventParts(item, body: encoding)
+    }
+
+    /// Returns false for a publication with `skip_history` that is older than the client's subscription. The broker
+    /// delivers such publications when a recovery does not fit into the reply, and continues with pushes.
+    private func mayPush(_ item: Sequenced) -> Bool {
+        guard let message = item.record.message, message.header(CentrifugoPublication.skipHeader) != nil else {
+            return true
+        }
+        return subscriptions[message.topic]?.isNew(item) ?? false
     }
 
     private func obey(_ payload: [UInt8]) {

@@ -24,6 +24,9 @@ struct CentrifugoSubscription {
     /// Whether the client is told when it misses publications.
     private(set) var isPositioned: Bool
     private let receivesJoinLeave: Bool
+    /// The number of the channel's newest publication when the subscription began; nil if the channel has no history.
+    /// While the number is still unknown, it is `.max`, so that every publication counts as older.
+    private var newestAtStart: UInt64? = .max
 
     /// The maximum number of join and leave notifications that are buffered until the result of `subscribe` is sent.
     /// Further notifications are dropped.
@@ -102,6 +105,13 @@ struct CentrifugoSubscription {
     /// The size of the recovered publications that wait to be sent, in bytes.
     var heldBytes: Int { setup?.recovered?.reduce(0) { $0 + $1.record.payloadCount } ?? 0 }
 
+    /// Whether a publication reached this node after the subscription began.
+    func isNew(_ item: Sequenced) -> Bool {
+        guard let newestAtStart else { return true }
+        // The broker numbers all new messages from the start of the subscription, so one without a number is older.
+        return item.number.map { $0 > newestAtStart } ?? false
+    }
+
     func join(_ outbox: inout CentrifugoOutbox) {
         guard var muted = setup?.subscribe else { return }
         muted.conditions.append(.anyEvent([]))
@@ -118,7 +128,7 @@ struct CentrifugoSubscription {
         switch (stage, reply) {
         case (.joining, .subscribed) where channel.namespace.history == nil,
             (.recovering, .refused(.notSupported)), (.findingNewest, .refused(.notSupported)):
-            (stage, isPositioned) = (.ready, false)
+            (stage, isPositioned, newestAtStart) = (.ready, false, nil)
         case (.joining, .subscribed):
             guard isRecoverable, let since = setup?.request.since else { return findNewest(&outbox) }
             var history = NumberedHistory(channel.topic, from: .local(.newest), limit: 1, isBackward: true)
@@ -129,8 +139,10 @@ struct CentrifugoSubscription {
             stage = .recovering
             outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
         case (.recovering, .numbered(let page)):
+            newestAtStart = page.page.number ?? page.newest.number
             if recover(page, holdsPublications) { stage = .ready } else { try giveUpRecovery(&outbox) }
         case (.findingNewest, .numbered(let numbered)):
+            newestAtStart = numbered.page.number ?? 0
             setup?.position = Bookmark(issuer: numbered.newest.issuer, number: numbered.page.number ?? 0)
             setup?.subscribe.since = .start(.cursor(numbered.page.cursor))
             stage = .ready
