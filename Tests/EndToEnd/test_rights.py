@@ -140,3 +140,14 @@ def test_a_requester_who_has_lost_her_rights_gets_no_reply(node, answer):
         responder.ask("set-topic-permission", topicName=topic, permission=127 << 7)
         responder.ask("reply", replyTo=request["replyTo"], **{answer: "secret"})
         assert waiting() == "PERMISSION_DENIED" and requester.events.empty()
+
+
+def test_anonymous_clients_own_only_the_topics_that_one_of_them_created(tmp_path, connect_client):
+    with Cluster(1, *auth_flags(tmp_path), "--anonymous", "user", token=token("root", ["admin"])) as (node,):
+        admin, creator, visitor = connect_client(node, node.token), connect_client(node), connect_client(node)
+        admin.create("ownerless", owner="", permission=127 << 7)
+        creator.create("own", permission=127 << 7)
+        for method in ("history", "destroy-topic"):
+            with pytest.raises(Refused, match="AUTH_REQUIRED"):
+                visitor.ask(method, topicName="ownerless")
+            visitor.ask(method, topicName="own")

@@ -283,8 +283,13 @@ extension Principal {
     /// If the owner is another user, the topic does not get the creator's user groups. The owner cannot see who is in
     /// those groups, and could give rights to strangers by mistake. Groups whose names start with `$` are kept, because
     /// applications such as Pusher need them to access their channels.
+    ///
+    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``. An
+    /// anonymous admin is the exception. On a node without authentication, every client is such an admin, and the
+    /// topics must not belong to strangers once authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
-        owner == user ? groups : groups.filter { $0.utf8.first == UInt8(ascii: "$") }
+        guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
+        return isAnonymous && !roles.contains(AccessPolicy.admin) ? groups + [TopicDefinition.anonymousGroup] : groups
     }
 
     /// Whether the token's `topics` claim allows the action. True if the token has no such claim.
@@ -320,6 +325,9 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
+    /// Marks a topic that belongs to the anonymous clients. Any other topic with an empty owner belongs to nobody.
+    fileprivate static let anonymousGroup = "$anonymous"
+
     /// The rights that apply to rows.
     fileprivate static let rowRights: PermissionMask.Rights = [.create, .update, .delete]
 
@@ -351,8 +359,13 @@ extension TopicDefinition {
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
         let mask = settings.permission
         var rights = mask.guest
-        if principal.user == owner, !principal.isForeign { rights.formUnion(mask.owner) }
+        if isOwned(by: principal) { rights.formUnion(mask.owner) }
         if principal.groups.contains(where: { groups.contains($0) }) { rights.formUnion(mask.group) }
         return rights
+    }
+
+    private func isOwned(by principal: Principal) -> Bool {
+        principal.user == owner && !principal.isForeign
+            && (!principal.isAnonymous || groups.contains(Self.anonymousGroup))
     }
 }
