@@ -132,7 +132,7 @@ struct TopicConfirmationTests {
 
     @Test("wait once for a peer that takes no records, and then ignore it for a while")
     func laggingPeer() throws {
-        left.send(create(.ownerOnly), from: alice)
+        left.send(create(PermissionMask(guest: .read, owner: .all, group: [])), from: alice)
         try exchange(for: 1_900, recordsOf: [])
         #expect(replies(left) == [])
         try exchange(for: 200, recordsOf: [])
@@ -158,6 +158,28 @@ struct TopicConfirmationTests {
         let refusal: Refusal = catchesUp ? .topicExists(vault) : .unconfirmedCreation(vault)
         #expect(replies(left) == ["created other", Words.of(Reply.refused(refusal))])
         #expect(left.shard.pendingCount(of: alice) == 0)
+    }
+
+    @Test("do not confirm a private topic that a slow peer has not received")
+    func unreceivedPrivateTopic() throws {
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 10_200, recordsOf: [right])
+        #expect(replies(left) == [Words.of(Reply.refused(.unconfirmedCreation(vault)))])
+    }
+
+    @Test("do not confirm a removal of rights, or its repetition, until a slow peer has it")
+    func unreceivedRemoval() throws {
+        left.send(create(.standard), from: alice)
+        try exchange()
+        left.send(change(to: .ownerOnly), from: alice)
+        try exchange(for: 10_200, recordsOf: [right])
+        let earlier = ["created vault", Words.of(Reply.refused(.unconfirmedPermission(vault)))]
+        #expect(replies(left) == earlier)
+        left.send(change(to: .ownerOnly), from: alice)
+        try exchange(for: 3_000, recordsOf: [right])
+        #expect(replies(left) == earlier)
+        try exchange()
+        #expect(replies(left) == earlier + ["changed vault"])
     }
 
     @Test("confirm a private topic without a peer whose disk is full")

@@ -127,7 +127,12 @@ extension Shard {
         let result = ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || access.isAdmin(principal))
-        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
+        // An unchanged mask counts as a removal, because the client may be repeating a removal that was not confirmed.
+        let old = definition.settings.permission
+        let removesRights = permission.map { $0 == old || !$0.covers(old) } ?? false
+        auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
+            .topicChanged($0)
+        }
     }
 
     func listTopics(
@@ -383,8 +388,9 @@ extension Shard {
 
     /// Records the action in the audit log. Sends the reply once the write is on disk and the peers have confirmed it.
     private func auditAndAcknowledge(
-        _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
-        _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
+        _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, removesRights: Bool = false,
+        _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn,
+        reply: (TopicDefinition) -> Reply
     ) {
         let connection = sessions[sessionIndex].connection
         switch result {
@@ -395,7 +401,8 @@ extension Shard {
             record(action, sessionIndex, &turn)
             sessions[sessionIndex].deferReply()
             let pending = TopicConfirmations.Write(
-                reply: reply(write.definition), topic: write, connection: connection, reference: reference)
+                reply: reply(write.definition), topic: write, connection: connection, reference: reference,
+                removesRights: removesRights)
             if topics.confirmations.isEmpty, peers.reachable.isEmpty {
                 acknowledge(pending, &turn)
             } else {

@@ -15,10 +15,9 @@ import Model
 /// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
 /// confirms all writes that were made before the round began.
 ///
-/// A round normally stops waiting for a slow peer after a timeout. That is not safe when a private topic is created.
-/// Another user may have created the same topic earlier on the slow peer, and could then read the client's secrets. So
-/// for a private topic, this node must at least have the records that each reachable peer had at its first answer.
-/// Otherwise, the creation fails.
+/// A round normally stops waiting for a slow peer after a timeout, and its writes succeed. That is not safe for a write
+/// that *restricts access*: one that creates a private topic or takes rights away. The client would go on to publish
+/// secrets, while the slow peer still lets others read them. Such a write waits longer, and then fails.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
@@ -34,9 +33,8 @@ struct TopicConfirmations {
 
     /// After this time, a round ends without the peers that have not confirmed it.
     private static let timeout = Duration.seconds(2)
-    /// How long the creation of a private topic waits for a peer's records. After this time, the creation fails,
-    /// because another user may have created the same topic earlier on that peer.
-    private static let privateTimeout = Duration.seconds(10)
+    /// The timeout of a round in which a write restricts access. After this time, that write fails.
+    private static let restrictionTimeout = Duration.seconds(10)
     /// How long rounds ignore a peer after a timeout. Otherwise a peer with a full disk would delay every write.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes. It doubles with each probe.
@@ -48,11 +46,13 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// True if the round timed out while this node may still lack an earlier write from a reachable peer.
+        /// Whether the write sets a permission mask that may take rights away.
+        let removesRights: Bool
+        /// True if the round timed out before a reachable peer confirmed it.
         var isInDoubt = false
 
-        fileprivate var createsPrivateTopic: Bool {
-            guard case .topicCreated = reply else { return false }
+        fileprivate var restrictsAccess: Bool {
+            guard case .topicCreated = reply else { return removesRights }
             return !topic.definition.settings.permission.guest.contains(.read)
         }
 
@@ -77,26 +77,17 @@ struct TopicConfirmations {
         /// The position of this node's last registry record when the round began.
         let position: UInt64
         let start: MonotonicTime
-        let createsPrivateTopic: Bool
+        let restrictsAccess: Bool
         /// The peers that have not confirmed the round. A peer's value is nil until the peer answers that it has this
         /// node's registry records up to `position`. The value then holds that answer, until this node has also
         /// received the peer's records.
         var unconfirmed: [NodeID: RegistryProgress?]
-        /// For each peer, its first answer that said that it does not have this node's records yet.
-        var earlyAnswers: [NodeID: RegistryProgress] = [:]
         var interval = probeInterval.lowerBound
 
-        /// Whether this node may lack records that an unconfirmed peer wrote before the round began.
-        func mayLackRecords(of peers: Peers, in ledger: any Ledger) -> Bool {
-            unconfirmed.contains { node, progress in
-                guard let answer = progress ?? earlyAnswers[node] else {
-                    // The peer has not answered, so assume that records are missing. The exception is a peer with a
-                    // full disk. It cannot answer, but it creates no topics either, and it still sends its existing
-                    // records.
-                    return !peers.unwritable.contains(node)
-                }
-                return ledger.registryPosition(of: answer.origin) < answer.position
-            }
+        /// Whether the round lacks the confirmation of a peer that is able to give it. A peer with a full disk cannot
+        /// answer, but it creates no topics and stores no new messages either.
+        func lacksConfirmation(among peers: Peers) -> Bool {
+            unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }
     }
 
@@ -119,10 +110,7 @@ struct TopicConfirmations {
     mutating func recordAnswer(_ progress: RegistryProgress, _ turn: inout Turn) {
         let node = progress.origin.node
         guard let round, progress.probe.id == round.id, case .some(.none) = round.unconfirmed[node] else { return }
-        guard progress.isCaughtUp else {
-            self.round?.earlyAnswers[node] = round.earlyAnswers[node] ?? progress
-            return
-        }
+        guard progress.isCaughtUp else { return }
         self.round?.unconfirmed[node] = progress
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
@@ -144,8 +132,8 @@ struct TopicConfirmations {
         current.unconfirmed = current.unconfirmed.filter { node, progress in
             peers.reaches(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
         }
-        let isInDoubt = current.createsPrivateTopic && current.mayLackRecords(of: peers, in: ledger)
-        let deadline = current.start + (isInDoubt ? Self.privateTimeout : Self.timeout)
+        let isInDoubt = current.restrictsAccess && current.lacksConfirmation(among: peers)
+        let deadline = current.start + (isInDoubt ? Self.restrictionTimeout : Self.timeout)
         guard !current.unconfirmed.isEmpty, turn.now.monotonic < deadline else {
             for node in current.unconfirmed.keys { lagging[node] = turn.now.monotonic + Self.laggingTime }
             if !waiting.isEmpty { turn.schedule(.topicConfirmations, at: .zero) }
@@ -168,7 +156,7 @@ struct TopicConfirmations {
 
     /// Forgets a write whose round has ended. Returns a refusal in these cases:
     /// - Another client's write has overridden it.
-    /// - It creates a private topic, and a peer may have created the same topic earlier.
+    /// - It restricts access, and a reachable peer has not confirmed it.
     ///
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
@@ -181,7 +169,8 @@ struct TopicConfirmations {
         if case .topicDestroyed = write.reply { return nil }
         let name = write.topic.definition.name
         guard isOverridden || !last.isInEffect(in: actual) else {
-            return write.isInDoubt && write.createsPrivateTopic ? .unconfirmedCreation(name) : nil
+            guard write.isInDoubt, write.restrictsAccess else { return nil }
+            return write.removesRights ? .unconfirmedPermission(name) : .unconfirmedCreation(name)
         }
         // Refuse an overridden creation with `topicExists`. A retry would get the same error, and clients that always
         // try to create their topic expect it.
@@ -192,15 +181,15 @@ struct TopicConfirmations {
     private mutating func askPeers(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
-        let createsPrivateTopic = waiting.contains { $0.createsPrivateTopic }
+        let restrictsAccess = waiting.contains { $0.restrictsAccess }
         let awaited = peers.reachable.filter {
-            lagging[$0] == nil || (createsPrivateTopic && !peers.unwritable.contains($0))
+            lagging[$0] == nil || (restrictsAccess && !peers.unwritable.contains($0))
         }
         defer { waiting = [] }
         return Round(
             id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
             position: ledger.registryPosition(of: ledger.origin),
-            start: now, createsPrivateTopic: createsPrivateTopic,
+            start: now, restrictsAccess: restrictsAccess,
             unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
 }
@@ -219,11 +208,18 @@ extension Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client whose new private topic is unconfirmed: another user may have created it first on a peer.
+    /// The error for a client whose new private topic is unconfirmed: another user may have created it on a peer too.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
                 + "check the owner when the cluster has caught up")
+    }
+
+    /// The error for a client whose change of permissions is in effect on this node, but perhaps not on a peer.
+    package static func unconfirmedPermission(_ name: TopicName) -> Refusal {
+        .unavailable(
+            "the permission of topic \"\(name)\" was changed, but a slow node may still apply the old one: "
+                + "repeat the request until it succeeds")
     }
 }
 
