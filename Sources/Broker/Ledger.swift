@@ -57,6 +57,9 @@ package protocol Ledger: AnyObject {
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
+    /// The node's newest definition of a topic, which this loop may not have applied yet; nil for a missing topic.
+    func definition(of name: TopicName) -> TopicDefinition?
+
     /// The local sequence number of the newest record.
     var lastSequence: UInt64 { get }
 
@@ -128,9 +131,6 @@ extension Ledger {
 
     /// The default for ledgers with small mailboxes: always returns everything.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
-
-    /// The default for ledgers whose shards never leave records undelivered.
-    package var lastSequence: UInt64 { lastTopicChange }
 
     /// The default for ledgers with one loop.
     package var hasTopicChangeBacklog: Bool { false }

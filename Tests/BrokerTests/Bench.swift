@@ -46,7 +46,8 @@ final class Bench {
     private var generations: [UInt32: UInt32] = [:]
 
     init(
-        settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger()
+        settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
+        receiversPerStep: Int = .max
     ) {
         self.ledger = ledger
         var heads: [TopicName: Cursor] = [:]
@@ -56,7 +57,7 @@ final class Bench {
         shard = Shard(
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
-            topics: topics, heads: heads, deliveredThrough: ledger.sequence)
+            topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep)
     }
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.

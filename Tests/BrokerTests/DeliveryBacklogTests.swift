@@ -4,7 +4,7 @@ import Testing
 
 @Suite("A shard that delivers a burst to many receivers")
 struct DeliveryBacklogTests {
-    private let bench = Bench()
+    private let bench = Bench(receiversPerStep: 256)
     private let readers: [ConnectionID]
     private let publisher: ConnectionID
     private let bystander: ConnectionID
@@ -25,11 +25,15 @@ struct DeliveryBacklogTests {
 
     /// Submits commands as an event loop does, and returns how many of them ran.
     @discardableResult
-    private func submit(_ commands: [Command], from client: ConnectionID, mayStopEarly: Bool = true) -> Int {
+    private func submit(
+        _ commands: [Command], from client: ConnectionID, mayStopEarly: Bool = true, arrival: UInt64 = .max
+    ) -> Int {
         let reference = RequestReference(id: nil, method: "test")
         let requests = commands.map { (connection: client, request: Request(reference: reference, command: $0)) }
         var count = 0
-        bench.run { count = $0.execute(requests, mayStopEarly: mayStopEarly, inSteps: true, at: bench.now, into: &$1) }
+        bench.run {
+            count = $0.execute(requests, mayStopEarly: mayStopEarly, arrival: arrival, at: bench.now, into: &$1)
+        }
         return count
     }
 
@@ -40,9 +44,9 @@ struct DeliveryBacklogTests {
         #expect(!bench.shard.isBehind)
     }
 
-    /// The payloads that the first reader has received since the last call.
-    private func received() -> [Int] {
-        bench.lines(readers[0]).compactMap { $0.split(separator: " ").last.flatMap { Int($0) } }
+    /// The payloads that a client, by default the first reader, has received since the last call.
+    private func received(by client: ConnectionID? = nil) -> [Int] {
+        bench.lines(client ?? readers[0]).compactMap { $0.split(separator: " ").last.flatMap { Int($0) } }
     }
 
     @Test("delivers a few messages in each step, in order, even after many cheap ones")
@@ -73,33 +77,69 @@ struct DeliveryBacklogTests {
         #expect(received() == [1, 2, 3])
     }
 
-    @Test("lets no request overtake a change to a topic")
+    @Test("lets no request overtake a change to its topic, even if the change is newer than the request")
     func topicChange() {
         submit(burst, from: publisher)
+        let arrival = bench.ledger.lastSequence
         _ = bench.ledger.destroyTopic(topic("quiet"))
-        #expect(submit([.ping], from: bystander) == 0)
+        let publish = Command.publish(.init(topic: topic("quiet"), payload: [49]))
+        #expect(submit([.ping, .topicPermission(topic("t")), publish], from: bystander, arrival: arrival) == 2)
+        #expect(submit([.listTopics(.init())], from: bystander) == 0)
         #expect(received() == [1, 2, 3])
         finish()
-        #expect(submit([.ping], from: bystander) == 1)
+        #expect(submit([publish], from: bystander) == 1)
     }
 
-    @Test("lets a subscription wait only for the messages that were there before it")
+    @Test("lets a subscription wait only for the messages that were there before it, and starts it in the backlog")
     func noStarvation() {
         submit(burst, from: publisher)
         #expect(submit([.follow("t")], from: bystander) == 0)
-        for number in 31...60 { bench.publish("t", "\(number)") }
-        for _ in 0..<9 { step() }
-        #expect(bench.shard.isBehind)
-        #expect(submit([.follow("t")], from: bystander) == 1)
-        bench.settle()
+        let arrival = bench.ledger.lastSequence
+        for number in 31...60 { _ = bench.ledger.publish([draft("\(number)")]) }
+        for _ in 0..<10 { step() }
+        _ = bench.lines(bystander)
+        #expect(submit([.follow("t")], from: bystander, arrival: arrival) == 1)
+        #expect(received() == Array(1...33))
         finish()
-        #expect(received() == Array(1...60))
+        #expect(received() == Array(34...60))
+        #expect(received(by: bystander).suffix(27) == Array(34...60))
     }
 
-    @Test("delivers the publisher's messages at once if its next request cannot be postponed")
+    @Test("lets a request wait for a topic that it creates on first use")
+    func firstUse() {
+        submit(burst, from: publisher)
+        var publish = Command.Publish(topic: topic("new"), payload: [49])
+        publish.createsTopic = TopicDefaults()
+        #expect(submit([.publish(publish)], from: bystander) == 0)
+        #expect(bench.ledger.definition(of: topic("new")) != nil)
+        #expect(received() == [1, 2, 3])
+        finish()
+        #expect(submit([.publish(publish)], from: bystander) == 1)
+        #expect(!bench.ledger.head(topic("new")).offsets.isEmpty)
+    }
+
+    @Test("delivers all messages at once for a request that needs them and cannot be postponed")
     func cannotWait() {
         #expect(submit(burst + [.ping], from: publisher, mayStopEarly: false) == 31)
-        #expect(received() == Array(1...30))
+        #expect(received() == [1, 2, 3])
+        #expect(submit([.follow("quiet")], from: publisher, mayStopEarly: false) == 1)
+        #expect(received() == Array(4...30))
         #expect(!bench.shard.isBehind)
+    }
+
+    @Test("keeps waiting inputs in order, and releases each when its records are delivered")
+    func waitingInputs() {
+        var (inputs, order) = (WaitingInputs(), [UInt64]())
+        for sequence: UInt64 in [5, 9, 2] { inputs.append(needing: sequence) { order.append(sequence) } }
+        while let input = inputs.removeNext(deliveredThrough: 8) { input() }
+        #expect(order == [5])
+        while let input = inputs.removeNext(deliveredThrough: 9) { input() }
+        #expect(order == [5, 9, 2] && inputs.isEmpty)
+    }
+
+    private func draft(_ text: String) -> Draft {
+        Draft(
+            topic: topic("t"), event: "", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: Array(text.utf8), isAwaited: false)
     }
 }

@@ -52,7 +52,7 @@ extension Shard {
         // The page may contain records that are still waiting in this event loop's mailbox. Deliver the waiting records
         // first, so that a reader that has caught up can join the live stream at once.
         if case .success(let page) = result, page.reached > topics.deliveredThrough {
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
         }
         let result = result.map(\.withNumberedMessages)
         switch turn.removePendingRead(of: id) {

@@ -31,7 +31,7 @@ extension Shard {
         if hasBacklog, name == .consumers { directory?.load(topics, &turn) }
         for consumer in consumers.reading(name) {
             for match in consumer.subscriptions.matching(name) {
-                topicWork.updates.add(1)
+                turn.countUpdates(1)
                 holdInterest(in: match.id.filter, for: consumer, &turn)
             }
             if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) { consumer.reader.catchUp(in: name) }
@@ -40,10 +40,10 @@ extension Shard {
         }
     }
 
-    func removeConsumers(ofDeleted name: TopicName) {
+    func removeConsumers(ofDeleted name: TopicName, _ turn: inout Turn) {
         if name == .consumers { directory?.tableDeleted() }
         for consumer in consumers.reading(name) {
-            topicWork.updates.add(1)
+            turn.countUpdates(1)
             consumer.window.requeueSetAside(of: name)
             consumers.groups[consumer.key]?.stopWaiting(name)
             consumer.reader.forget(name, &topics)

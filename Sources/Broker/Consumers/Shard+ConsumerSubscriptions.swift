@@ -41,7 +41,7 @@ extension Shard {
         guard consumer.steps.count + subscriptions.count < ConsumerLimits.steps else { throw .rateLimited }
         // First deliver the messages that this node has already accepted, so that the new subscriptions start after
         // them.
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in subscriptions {
             if let refusal = refusal(of: subscription, for: consumer, sessionIndex) {
@@ -206,7 +206,7 @@ extension Shard {
 
     private func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         if case .group(let filter, _) = consumer.key {
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
             start(ConsumerSubscription(.init(filter), guarantee: .atLeastOnce), of: consumer, &turn)
             consumer.steps.append(.save(.admitMembers))
         }

@@ -278,7 +278,7 @@ extension Shard {
         case .save(let key, let address, let snapshot):
             // Process the records that are waiting for this loop. One of them may say that another connection now holds
             // the consumer.
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
             directory?.save(key, address, snapshot, &turn)
         case .close(let key, let address, let snapshot, let expiry, let keepsWill):
             directory?.close(key, address, snapshot, expiry: expiry, keepsWill: keepsWill, &turn)
@@ -302,11 +302,11 @@ extension Shard {
         case .inquiry(let key, let inquiry, _):
             // First process the records that are waiting for this loop. The answer to the inquiry must take into
             // account every record that this node has acknowledged.
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
             directory?.inquired(key, inquiry, &turn)
             deliverDirectoryWrites(&turn)
         case .answer(let key, let number, let peer, let record, let isTaken):
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
             directory?.answered(key, number: number, by: peer, record, isTaken: isTaken, &turn)
             deliverDirectoryWrites(&turn)
         case .denied(let key, let number): directory?.denied(key, number: number, &turn)
@@ -341,6 +341,6 @@ extension Shard {
                 .replicated, sequence, .consumerRecord(holder), ConnectionID(index: .max, generation: 0),
                 RequestReference(id: nil, method: ""), &turn)
         }
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
     }
 }

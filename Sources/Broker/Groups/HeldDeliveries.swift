@@ -49,6 +49,9 @@ package struct HeldDeliveries {
 
     package var isFull: Bool { entries.count >= Self.countLimit || bytes >= Self.byteLimit }
 
+    /// The topics of the waiting messages.
+    var topics: Set<TopicName> { Set(entries.compactMap { $0.delivery.record.message?.topic }) }
+
     package mutating func append(_ entry: Entry) {
         entries.append(entry)
         bytes += entry.delivery.record.payloadCount

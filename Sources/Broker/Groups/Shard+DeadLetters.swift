@@ -38,7 +38,7 @@ extension Shard {
 
     private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicDefinition? {
         let letters = find(name, &turn).flatMap { topics[ifKnown: $0]?.definition }
-        guard let definition = topics[topic]?.definition else { return nil }
+        guard !isOutdated(name), let definition = topics[topic]?.definition else { return nil }
         if let letters {
             if letters.keepsDeadLetters(of: definition) { return letters }
             // The existing dead-letter topic belongs to an earlier topic with the same name, which was deleted. Older
@@ -55,7 +55,7 @@ extension Shard {
         switch ledger.createTopic(creation) {
         case .success(let write): return write.definition
         case .failure(.topicExists):
-            deliver(ledger.drainMailbox(), &turn)
+            deliverPending(&turn)
             guard let letters = topics[name]?.definition, letters.keepsDeadLetters(of: definition) else { return nil }
             return letters
         case .failure: return nil

@@ -43,7 +43,7 @@ extension Shard {
         if let living = groups.takeOver(&topics, &turn) { memberships.forgetDeliveries(ofRunsExcept: living) }
         writeDeadLetters(&turn)
         writeProgress(groups.recordsToWrite(&topics, &turn), &turn)
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         groups.endRound(&topics, &turn)
     }
 
@@ -118,8 +118,7 @@ extension Shard {
     ) {
         guard let task = subscriptions[task: id], let name = task.filter.exact, let options = task.group else { return }
         subscriptions[task: id]!.isGroupRecorded = true
-        let moment = ledger.heads(of: [name])
-        deliver(moment.batch, &turn)
+        deliverThroughHeads(of: [name], &turn)
         guard subscriptions[task: id] != nil else { return }
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
         if let refusal = memberRefusal(sessionIndex, topic, acknowledges: true) { return abandon(id, refusal, &turn) }
@@ -127,17 +126,28 @@ extension Shard {
         subscriptions[task: id]!.groupGeneration = generation
         let key = GroupKey(topic: name, name: options.name, acknowledges: true)
         let record = groups.recordToJoin(
-            key, generation: generation, user: sessions[sessionIndex].principal.user, start: moment.heads[0], &topics,
-            &turn)
+            key, generation: generation, user: sessions[sessionIndex].principal.user, start: topics[topic].heads,
+            &topics, &turn)
         if let record {
             if find(GroupRecord.topic, &turn) == nil { _ = ledger.createTopic(Self.groupTopic) }
-            if case .failure(let refusal)? = ledger.publish([record.draft(isAwaited: true)]).first {
-                return abandon(id, refusal, &turn)
-            }
-            deliver(ledger.drainMailbox(), &turn)
+            let result = ledger.publish([record.draft(isAwaited: true)]).first
+            if case .failure(let refusal)? = result { return abandon(id, refusal, &turn) }
+            if case .success(let receipt)? = result { sessions[sessionIndex].noteWrite(receipt.sequence) }
+            deliverPending(&turn)
         }
-        guard subscriptions[task: id] != nil else { return }
-        guard let known = groups.group(key, generation: generation) else {
+        awaitGroupRecord(id, through: sessions[sessionIndex].lastWrite, &turn)
+    }
+
+    /// Lets a joining member wait until its group's record is durable. First waits until this loop has delivered the
+    /// records up to `sequence`, because the group is known only from its record.
+    func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
+        guard let task = subscriptions[task: id], let name = task.filter.exact, let options = task.group,
+            let generation = task.groupGeneration
+        else { return }
+        if isBehind, deliveredThrough < sequence {
+            return turn.schedule(.groupRecord(id, sequence: sequence), at: turn.now.monotonic + .milliseconds(2))
+        }
+        guard let known = groups.group(GroupKey(name, options), generation: generation) else {
             return abandon(id, .groupLimit(nil, own: 0, all: groups.knownCount), &turn)
         }
         let announcement = subscriptions.awaitRecord(for: id, &turn)

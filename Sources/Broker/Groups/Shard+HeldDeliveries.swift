@@ -11,7 +11,7 @@ extension Shard {
             // The position check above may have counted a topic change that has only just arrived. Apply the changes
             // now, so that the delivery is checked against them.
             applyTopicChanges(&turn)
-            return deliverNow(delivery, &turn)
+            if record.message.map({ isOutdated($0.topic) }) != true { return deliverNow(delivery, &turn) }
         }
         guard !heldDeliveries.isFull else { return decline(delivery, &turn) }
         let now = turn.now.monotonic
@@ -26,7 +26,12 @@ extension Shard {
         for origin in heldDeliveries.origins { positions[origin] = ledger.registryPosition(of: origin) }
         applyTopicChanges(&turn)
         let now = turn.now.monotonic
-        let ready = heldDeliveries.remove(where: { $0.delivery.record.seen <= positions[$0.delivery.record.origin]! })
+        let outdated = heldDeliveries.topics.filter(isOutdated)
+        let ready = heldDeliveries.remove(where: { entry in
+            let record = entry.delivery.record
+            return record.seen <= positions[record.origin]!
+                && record.message.map { outdated.contains($0.topic) } != true
+        })
         let expired = heldDeliveries.remove(where: { $0.deadline <= now })
         for delivery in ready { deliverNow(delivery, &turn) }
         for delivery in expired { decline(delivery, &turn) }

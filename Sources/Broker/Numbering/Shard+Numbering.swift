@@ -12,7 +12,7 @@ extension Shard {
         _ history: NumberedHistory, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         guard let topic = authorize(.read, history.topic, reference, sessionIndex, &turn) else { return }
         let definition = topics[topic].definition
         guard definition.kind == .stream, definition.durability == .disk else {
@@ -98,7 +98,7 @@ extension Shard {
         guard issuer.node == location.origin.node else {
             return sendLocation(numbering.peerOrders.cursor(of: bookmark, in: name), to: id, &turn)
         }
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         guard let topic = topics[name], topic.definition.generation == bookmark.issuer.generation else {
             return sendLocation(nil, to: id, &turn)
         }

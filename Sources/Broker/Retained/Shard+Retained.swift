@@ -28,7 +28,7 @@ extension Shard {
         _ filter: TopicFilter, after last: TopicName?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         var lookup = RetainedLookup(reference: reference, names: [], page: RetainedPage())
         if let name = filter.exact {
             lookup.names = [name]

@@ -41,7 +41,9 @@ package struct Session {
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
-    var deliveryWait = DeliveryWait()
+    /// The local sequence number of the last record that the session has written. The session's next request waits
+    /// until that record is delivered. This slows down a client whose messages are costly to deliver.
+    private(set) var lastWrite: UInt64 = 0
 
     package init(
         connection: ConnectionID, name: String, principal: Principal, dialect: String = "", root: ConnectionID? = nil
@@ -49,6 +51,8 @@ package struct Session {
         (self.connection, self.name, self.principal) = (connection, name, principal)
         (self.dialect, self.root) = (dialect, root)
     }
+
+    mutating func noteWrite(_ sequence: UInt64) { lastWrite = max(lastWrite, sequence) }
 
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }

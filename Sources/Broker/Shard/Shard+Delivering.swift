@@ -1,11 +1,38 @@
 import Model
 
 extension Shard {
-    /// Delivers the records from the loop's mailbox, in the order of local sequence numbers.
+    /// Whether records are waiting for delivery. If so, the loop must call ``deliverStep(takingAtMost:at:into:)``
+    /// without waiting for a wake-up.
+    package var isBehind: Bool { backlog.isBehind }
+
+    /// Whether the shard has taken records from the mailbox that it has not delivered yet.
+    package var hasBacklog: Bool { !backlog.isEmpty }
+
+    /// The local sequence number of the last record that was delivered.
+    package var deliveredThrough: UInt64 { topics.deliveredThrough }
+
+    /// Delivers one step of records, in the order of local sequence numbers. See ``DeliveryBacklog``.
+    ///
+    /// - Parameter count: how many records the shard may take from the mailbox at once.
+    /// - Returns: whether there were any records.
+    @discardableResult
+    package func deliverStep(takingAtMost count: Int, at now: Now, into effects: inout [ShardEffect]) -> Bool {
+        let hadBacklog = hasBacklog
+        if !hadBacklog { backlog.fill(with: ledger.drainMailbox(atMost: count)) }
+        guard hasBacklog else { return false }
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        deliverBacklog(upTo: backlog.receiversPerStep, &turn)
+        // Records may have arrived since the backlog was filled. The loop gets no further wake-up for them.
+        if hadBacklog, !hasBacklog { backlog.fill(with: ledger.drainMailbox(atMost: count)) }
+        return true
+    }
+
+    /// Delivers the backlog and then `batch`, however long that takes. `batch` must be all that was in the mailbox.
     package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        deliver(batch, &turn)
+        deliverAll(through: batch, &turn)
     }
 
     /// Whether anybody on this loop waits for new messages.
@@ -14,22 +41,33 @@ extension Shard {
     /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
     private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
 
-    /// Delivers the backlog and then `batch`, however long that takes. `batch` must be all that was in the mailbox.
-    func deliver(_ batch: [Sequenced], _ turn: inout Turn) {
-        if backlog.isBehind {
-            let earlier = backlog
-            backlog = DeliveryBacklog()
-            _ = deliver(earlier.records, from: earlier.start, receiverLimit: .max, &turn)
-        }
-        _ = deliver(batch, from: 0, receiverLimit: .max, &turn)
+    /// Empties the mailbox, and delivers as many of its records as fit into this step. Does nothing if the shard is
+    /// behind, because the loop then continues the delivery anyway. So the caller cannot rely on seeing a record.
+    func deliverPending(_ turn: inout Turn) {
+        if !isBehind { startDelivery(of: ledger.drainMailbox(), &turn) }
     }
 
-    /// Delivers the records from the index `start` on, until the turn has served `receiverLimit` receivers.
-    ///
-    /// - Returns: the index of the first record that was not delivered.
-    func deliver(_ batch: [Sequenced], from start: Int, receiverLimit: Int, _ turn: inout Turn) -> Int {
+    /// Delivers as many records as fit into this step. The shard must not be behind, and `batch` must be all that was
+    /// in the mailbox.
+    func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
+        backlog.fill(with: (batch, false))
+        deliverBacklog(upTo: backlog.receiversPerStep, &turn)
+    }
+
+    /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
+    func deliverAll(_ turn: inout Turn) { deliverAll(through: ledger.drainMailbox(), &turn) }
+
+    private func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
+        deliverBacklog(upTo: .max, &turn)
+        backlog.fill(with: (batch, false))
+        deliverBacklog(upTo: .max, &turn)
+    }
+
+    /// Delivers the records of the backlog until the turn has served `receiverLimit` receivers.
+    private func deliverBacklog(upTo receiverLimit: Int, _ turn: inout Turn) {
+        let batch = backlog.records
         var touched: [TopicIndex] = []
-        var next = start
+        var next = backlog.start
         while next < batch.count, turn.servedReceivers < receiverLimit {
             let item = batch[next]
             next += 1
@@ -55,7 +93,7 @@ extension Shard {
                 goLive(sessionIndex, topic, seen: seen, after: after, &turn)
             }
         }
-        return next
+        backlog.advance(to: next)
     }
 
     private func deliver(
@@ -249,92 +287,5 @@ extension Shard {
         topics[topic].silent = Cursor()
         guard let list = topics[topic].list else { return }
         turn.emit(.fanOutCursor(list, topics[topic].name, silent))
-    }
-}
-
-extension Shard {
-    /// Whether records are waiting for delivery. If so, the loop must call ``deliverStep(takingAtMost:at:into:)``
-    /// again, without waiting for a wake-up.
-    package var isBehind: Bool { backlog.isBehind }
-
-    /// Whether the shard has taken records from the mailbox that it has not delivered yet.
-    package var hasBacklog: Bool { !backlog.isEmpty }
-
-    /// Delivers the next records, until a few hundred receivers are served. See ``DeliveryBacklog``.
-    ///
-    /// - Parameter count: how many records the shard may take from the mailbox at once.
-    /// - Returns: whether there were any records.
-    @discardableResult
-    package func deliverStep(takingAtMost count: Int, at now: Now, into effects: inout [ShardEffect]) -> Bool {
-        let hadBacklog = hasBacklog
-        if !hadBacklog { backlog.fill(with: ledger.drainMailbox(atMost: count)) }
-        guard hasBacklog else { return false }
-        var turn = beginTurn(at: now, taking: &effects)
-        defer { endTurn(&turn, into: &effects) }
-        deliverStep(&turn)
-        // Records may have arrived since the backlog was filled. The loop gets no further wake-up for them.
-        if hadBacklog, !hasBacklog { backlog.fill(with: ledger.drainMailbox(atMost: count)) }
-        return true
-    }
-
-    /// Empties the mailbox, and delivers as many of its records as fit into this step. Does nothing if the shard is
-    /// behind, because the loop then continues the delivery anyway.
-    func startDelivery(_ turn: inout Turn) {
-        guard !isBehind else { return }
-        backlog.fill(with: (ledger.drainMailbox(), false))
-        deliverStep(&turn)
-    }
-
-    private func deliverStep(_ turn: inout Turn) {
-        let end = deliver(backlog.records, from: backlog.start, receiverLimit: DeliveryBacklog.receiversPerStep, &turn)
-        backlog.advance(to: end)
-    }
-
-    /// Whether a request must wait until more records are delivered.
-    ///
-    /// A session waits for the messages that it has published. This keeps its replies and messages in order, and slows
-    /// down a publisher whose messages are costly. A request also waits if it would otherwise have to deliver the whole
-    /// backlog at once.
-    func mustWaitForDelivery(_ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        let needsAll = hasUnappliedTopicChange || needsAllRecords(request.command)
-        if needsAll { startDelivery(&turn) }
-        if isBehind, needsAll || !request.isIndependentOfOwnMessages {
-            if needsAll { sessions[sessionIndex].deliveryWait.waitForAll(through: ledger.lastSequence) }
-            if awaitsDelivery(sessionIndex) { return true }
-        }
-        sessions[sessionIndex].deliveryWait.end()
-        return false
-    }
-
-    /// Delivers all waiting records if the request must not overtake its session's messages. Call it for a request that
-    /// cannot be postponed.
-    func deliverOwnMessages(before request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        guard isBehind, !request.isIndependentOfOwnMessages, awaitsDelivery(sessionIndex) else { return }
-        deliver(ledger.drainMailbox(), &turn)
-    }
-
-    private func awaitsDelivery(_ sessionIndex: SessionIndex) -> Bool {
-        sessions[sessionIndex].deliveryWait.sequence > topics.deliveredThrough
-    }
-
-    /// Whether the shard delivers all waiting records in order to process the command.
-    private func needsAllRecords(_ command: Command) -> Bool {
-        switch command {
-        case .subscribe, .consumer(.subscribe), .createTopic, .changeTopic, .destroyTopic: true
-        case .history, .numberedHistory, .row, .retained: true
-        case .publish(let publish): topics.indexWithoutCopying(of: publish.topic) == nil
-        default: false
-        }
-    }
-}
-
-extension Request {
-    /// Whether the request may run before the messages that its session has published are delivered.
-    fileprivate var isIndependentOfOwnMessages: Bool {
-        switch command {
-        case .ping: !reference.wantsReply
-        case .acknowledge, .consumer(.acknowledge), .consumer(.confirmReceipt): true
-        default: false
-        }
     }
 }

@@ -41,13 +41,15 @@ package struct PublishBatch {
 
 extension Shard {
     /// Checks a publish and adds it to the batch.
+    ///
+    /// - Parameter known: the message's topic, if the caller has looked it up already.
     func stage(
-        _ publish: Command.Publish, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ publish: Command.Publish, to known: TopicIndex?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         var refusal = check(publish, sessionIndex, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
-        let definition = topics.indexWithoutCopying(of: publish.topic).map { topics[$0].definition }
+        let definition = (known ?? topics.indexWithoutCopying(of: publish.topic)).map { topics[$0].definition }
         if refusal == nil, let definition, definition.kind == .table {
             do throws(Refusal) {
                 let (message, draft) = try draftRow(publish, definition, sessions[sessionIndex].principal)
@@ -94,10 +96,8 @@ extension Shard {
 
     /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent
     /// at once.
-    ///
-    /// - Parameter inSteps: whether messages may be left in the ``DeliveryBacklog``.
     func sequence(
-        _ batch: inout PublishBatch, inSteps: Bool = false, _ turn: inout Turn
+        _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         defer { batch = PublishBatch() }
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
@@ -113,17 +113,15 @@ extension Shard {
             acknowledge(entry, results[next], &turn)
             next += 1
         }
-        if next > 0 {
-            if inSteps { startDelivery(&turn) } else { deliver(ledger.drainMailbox(), &turn) }
-        }
+        if next > 0 { deliverPending(&turn) }
         readForRemovals(of: batch.removals, &turn)
     }
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
-        // A read sees only delivered records, and it must find the rows that were written before the deletion.
-        if isBehind { deliver(ledger.drainMailbox(), &turn) }
-        for name in tables.sorted() { rowDeletions.readRows(of: name, topics, &turn) }
+        // The reads must find the rows that were written before the deletion, even if they are not delivered yet.
+        let last = isBehind ? ledger.lastSequence : deliveredThrough
+        for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, topics, &turn) }
     }
 
     private func acknowledge(
@@ -137,7 +135,7 @@ extension Shard {
             counters[.published] += 1
             // The connection may have closed while its publish was queued.
             guard let sessionIndex = sessions.index(of: entry.connection) else { return }
-            sessions[sessionIndex].deliveryWait.published(receipt.sequence)
+            sessions[sessionIndex].noteWrite(receipt.sequence)
             // A user who has sent a message has stopped typing.
             presence.stopTyping(entry.topic, entry.connection, &turn)
             let reply = Reply.published(entry.topic, receipt, entry.acknowledgement)
@@ -155,11 +153,8 @@ extension Shard {
         }
     }
 
-    /// Returns the reason why a publish is refused; nil if it is accepted.
-    func check(
-        _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
-    ) -> Refusal? {
-        if let refusal = admitRequest(sessionIndex, at: turn.now) { return refusal }
+    /// Returns the reason why a message is invalid in every topic; nil if there is none.
+    func checkFormat(of publish: Command.Publish) -> Refusal? {
         guard publish.headers.count <= MessageMetadata.headerLimit else {
             return .invalidMessage(
                 "the message has \(publish.headers.count) headers; it may have at most \(MessageMetadata.headerLimit)")
@@ -176,6 +171,15 @@ extension Shard {
         if let timeToLive = publish.timeToLive, timeToLive <= .zero {
             return .invalidMessage("\"ttl\" must be 1 millisecond or more")
         }
+        return nil
+    }
+
+    /// Returns the reason why a publish is refused; nil if it is accepted.
+    func check(
+        _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> Refusal? {
+        if let refusal = admitRequest(sessionIndex, at: turn.now) { return refusal }
+        if let refusal = checkFormat(of: publish) { return refusal }
         let topic: TopicIndex
         do throws(Refusal) {
             topic = try findOrCreate(publish.topic, toDo: .write, defaults: publish.createsTopic, sessionIndex, &turn)

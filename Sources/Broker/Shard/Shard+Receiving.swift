@@ -11,67 +11,70 @@ extension Shard {
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
     ///
-    /// If `mayStopEarly` is true, processing stops in these cases:
-    /// - The requests have updated more subscriptions than ``ShardSettings/subscriptionUpdatesPerTurn`` allows.
-    /// - The next request may change a topic, and a loop is still busy with earlier topic changes. See ``needsPause``.
-    /// - `inSteps` is true, and the next request must wait for records that are not delivered yet.
-    ///
-    /// - Parameter inSteps: whether the shard may leave records undelivered. If so, check ``isBehind`` afterwards.
+    /// - Parameters:
+    ///   - mayStopEarly: whether to stop at a request that must wait. A request waits for undelivered records
+    ///     (``Prerequisite``). A request that changes a topic also waits while any loop is busy with earlier changes.
+    ///   - arrival: the local sequence number of the node's newest record at some time after the requests arrived. Pass
+    ///     it when you submit requests again, so that they need not wait for later records.
     /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
     @discardableResult
     package func execute(
-        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, inSteps: Bool = false,
-        at now: Now, into effects: inout [ShardEffect]
+        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false,
+        arrival: UInt64 = .max, at now: Now, into effects: inout [ShardEffect]
     ) -> Int {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        let mayWait = mayStopEarly && inSteps
-        if !mayWait {
-            applyTopicChanges(&turn)
-        } else if hasUnappliedTopicChange {
-            // If this step does not reach the change, the requests below wait for it.
-            startDelivery(&turn)
-        }
-        topicWork.updates.batchStarted()
+        applyTopicChanges(&turn)
         var publishes = PublishBatch()
         var count = 0
         for (connection, request) in requests {
-            if mayStopEarly, mustPostpone(request.command) { break }
+            if mayStopEarly, ledger.hasTopicChangeBacklog, mayChangeTopic(request.command) { break }
             guard let sessionIndex = sessions.index(of: connection) else {
                 count += 1
                 continue
             }
-            if mayWait, isBehind || !request.command.isPublish {
-                if !request.command.isPublish { sequence(&publishes, inSteps: true, &turn) }
-                if mustWaitForDelivery(request, sessionIndex, &turn) { break }
-                applyTopicChanges(&turn)
+            // The usual request publishes to a known topic while no records wait. It needs no preparation.
+            var known: TopicIndex?
+            if case .publish(let publish) = request.command {
+                if !isBehind { known = topics.indexWithoutCopying(of: publish.topic) }
+            } else {
+                sequence(&publishes, &turn)
             }
+            if known == nil, !prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) { break }
             count += 1
             if sessions.chargeRequest(of: connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
                 if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
-                stage(publish, request.reference, sessionIndex, &publishes, &turn)
+                stage(publish, to: known, request.reference, sessionIndex, &publishes, &turn)
             } else {
-                sequence(&publishes, inSteps: inSteps, &turn)
-                deliverOwnMessages(before: request, sessionIndex, &turn)
                 perform(request, sessionIndex, &turn)
             }
         }
-        sequence(&publishes, inSteps: inSteps, &turn)
-        topicWork.updates.batchEnded()
+        sequence(&publishes, &turn)
         return count
     }
 
-    /// Whether requests that change topics must wait. If so, the loop must first serve its sockets and then call
-    /// ``loopPaused()``.
-    package var needsPause: Bool { topicWork.updates.sincePause > settings.subscriptionUpdatesPerTurn }
+    /// Delivers the records that a request needs, as far as they fit into this step. Returns false if the request must
+    /// wait for further steps.
+    private func prepare(
+        _ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn
+    ) -> Bool {
+        if request.command.prerequisite == .allRecords { deliverPending(&turn) }
+        guard mayWait else {
+            if lacksRecords(for: request.command, arrival: arrival) { deliverAll(&turn) }
+            return true
+        }
+        if isBehind, sessions[sessionIndex].lastWrite > deliveredThrough, !request.mayOvertakeOwnWrites { return false }
+        if lacksRecords(for: request.command, arrival: arrival) { return false }
+        return createTopicsOnFirstUse(by: request.command, sessionIndex, &turn)
+    }
 
-    /// Called when the loop has served its sockets.
-    package func loopPaused() { topicWork.updates.loopPaused() }
-
-    private func mustPostpone(_ command: Command) -> Bool {
-        if topicWork.updates.inBatch > settings.subscriptionUpdatesPerTurn { return true }
-        return (needsPause || ledger.hasTopicChangeBacklog) && mayChangeTopic(command)
+    private func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
+        guard isBehind else { return false }
+        if deliveredThrough < arrival, command.prerequisite == .allRecords { return true }
+        guard hasUnappliedTopicChange else { return false }
+        if deliveredThrough < arrival, command.prerequisite == .topicChanges { return true }
+        return command.namedTopics.contains(where: isOutdated)
     }
 
     /// Whether a command may create, change or delete a topic. Some topics are created on first use.
@@ -178,17 +181,12 @@ extension Shard {
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
         if let topic = topics.indexWithoutCopying(of: name) { return topic }
-        // Delivering a backlog can take long, so do it only if a topic has changed.
-        if !isBehind || hasUnappliedTopicChange { deliver(ledger.drainMailbox(), &turn) }
+        deliverPending(&turn)
         return topics.index(of: name)
     }
 }
 
 extension Command {
-    fileprivate var isPublish: Bool {
-        if case .publish = self { true } else { false }
-    }
-
     /// How many replies the command gets.
     package var replyCount: Int {
         switch self {

@@ -23,7 +23,7 @@ package final class Shard {
     var sessions: Sessions
     var topics: Topics
     var subscriptions: Subscriptions
-    var backlog = DeliveryBacklog()
+    var backlog: DeliveryBacklog
     /// Jobs that affect many topics, such as starting a wildcard subscription.
     var topicWork: TopicWork
     var rowDeletions: RowDeletions
@@ -103,6 +103,8 @@ package final class Shard {
         /// A node has been unreachable for too long. The requests that were routed to it now fail.
         case cutOff(NodeID)
         case groups
+        /// It is time to check whether the record of a joining member's group has been delivered.
+        indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
         /// It is time to check whether the ``HeldDeliveries`` can go to their members.
         case heldDeliveries
         case consumer(ConsumerID, ConsumerDeadline)
@@ -128,10 +130,12 @@ package final class Shard {
     ///   - heads: the last offsets of each topic at or before `deliveredThrough`.
     ///   - deliveredThrough: the local sequence number after which the loop's mailbox starts. All records up to this
     ///     number are on disk.
+    ///   - receiversPerStep: see ``DeliveryBacklog``. By default, the shard delivers all records at once. With a limit,
+    ///     the caller must check ``isBehind`` after each input, and must use ``WaitingInputs``.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0
+        deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max
     ) {
         precondition(settings.catchUpsPerConnection > 0, "a connection must be able to catch up")
         precondition(settings.pageMessages > 0 && settings.historyMessages > 0, "a page must be able to hold a message")
@@ -139,6 +143,7 @@ package final class Shard {
         self.access = access
         self.ledger = ledger
         self.location = location
+        backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
         sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
         presence = Presence(settings: settings, location: location)
@@ -311,6 +316,7 @@ package final class Shard {
             case .topicWork: workOnTopics(&turn)
             case .topicConfirmations: confirmTopicWrites(&turn)
             case .groups: groupsAreDue(&turn)
+            case .groupRecord(let id, let sequence): awaitGroupRecord(id, through: sequence, &turn)
             case .heldDeliveries: heldDeliveriesAreDue(&turn)
             case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): placeDispatcher(of: key, &turn)

@@ -32,9 +32,6 @@ package struct ShardSettings: Sendable {
     /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
     /// default 256, which takes about a millisecond.
     package var topicsPerTurn = 256
-    /// The maximum number of subscription updates before the event loop pauses to serve other clients; default 2,048.
-    /// Creating, changing or deleting a topic updates every subscription that matches the topic.
-    package var subscriptionUpdatesPerTurn = 2_048
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
     /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.

@@ -29,6 +29,9 @@ package struct Turn {
         servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
     }
 
+    /// Counts subscriptions that are updated because a topic has changed.
+    mutating func countUpdates(_ count: Int) { servedReceivers += count }
+
     // MARK: Effects
 
     mutating func emit(_ effect: ShardEffect) { effects.append(effect) }

@@ -253,6 +253,9 @@ extension Shard {
     /// Delivers all pending messages up to the latest offsets of the given topics. A subscriber that is added next
     /// receives exactly the messages after those offsets.
     ///
+    /// If the messages do not fit into this step, the subscriber starts where the delivery has stopped. It then also
+    /// gets some messages that were published while its request was pending.
+    ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     func advanceToHeads(
         _ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -264,8 +267,10 @@ extension Shard {
 
     /// Like ``advanceToHeads(_:_:_:)``, but leaves the permission checks to the caller.
     func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
+        guard !isBehind else { return }
         let moment = ledger.heads(of: names)
-        deliver(moment.batch, &turn)
+        startDelivery(of: moment.batch, &turn)
+        guard !isBehind else { return }
         topics.deliveredThrough = max(topics.deliveredThrough, moment.sequence)
         for (name, heads) in zip(names, moment.heads) {
             if let topic = topics.index(of: name) { raiseHeads(heads, topic) }

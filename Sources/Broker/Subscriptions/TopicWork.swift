@@ -56,7 +56,6 @@ package struct TopicWork {
         var last: TopicName?
     }
 
-    var updates = SubscriptionUpdates()
     /// How many more topics can be processed in this iteration of the event loop.
     private(set) var left: Int
     private let topicsPerTurn: Int

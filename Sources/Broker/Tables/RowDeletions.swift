@@ -20,14 +20,14 @@ package struct RowDeletions {
         queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)
     }
 
-    /// Starts to read the rows that the table's waiting publishes will delete.
-    package mutating func readRows(of table: TopicName, _ topics: Topics, _ turn: inout Turn) {
+    /// Starts to read the rows that the table's waiting publishes will delete, as of the local sequence number `last`.
+    package mutating func readRows(of table: TopicName, through last: UInt64, _ topics: Topics, _ turn: inout Turn) {
         let generation = topics[table]?.definition.generation ?? 0
         for (index, key) in queues[table]?.readable ?? [] {
             let id = turn.newRead(for: .removal(table))
             queues[table]!.markReading(at: index, by: id)
             let read = TopicRead(
-                topic: table, generation: generation, mode: .row(key, through: topics.deliveredThrough),
+                topic: table, generation: generation, mode: .row(key, through: last),
                 messageLimit: 1, byteLimit: readBytes, waitsForRepairs: false)
             turn.emit(.read(id, read))
         }

@@ -124,7 +124,7 @@ extension Shard {
         }
         if let refusal = checkLength(of: "key", key) { return turn.refuse(refusal, connection, reference) }
         // Deliver the pending records first, so that the answer includes everything that this session has written.
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         let read = TopicRead(
             topic: name, generation: definition.generation, mode: .row(key, through: topics.deliveredThrough),
             messageLimit: 1,
@@ -179,7 +179,7 @@ extension Shard {
     /// waiting for this read.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
         // Apply the pending records first, because one of them may have deleted the table.
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         var batch = rowDeletions.rowRead(id, result, of: name, &sessions)
         sequence(&batch, &turn)
     }

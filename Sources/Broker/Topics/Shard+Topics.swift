@@ -39,7 +39,60 @@ extension Shard {
         _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
         if let topic = find(name, &turn) { return topic }
-        let principal = sessions[sessionIndex].principal
+        let result = ledger.createTopic(
+            try creationOnFirstUse(name, toDo: action, defaults: defaults, by: sessions[sessionIndex].principal))
+        // Look for the topic even after a failure. Another event loop may have created it first.
+        if find(name, &turn) == nil, isOutdated(name) { deliverAll(&turn) }
+        if let topic = topics.index(of: name) { return topic }
+        if case .failure(let refusal) = result { throw refusal }
+        throw .topicUnknown(name)
+    }
+
+    /// Creates the topics that a command would create on first use. Returns false if the command must wait until this
+    /// loop has applied a creation. Call it again afterwards.
+    ///
+    /// A running command cannot wait. It would have to deliver all earlier records at once to see its new topic.
+    func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        if let message = command.message {
+            guard topics.index(of: message.topic) == nil, checkFormat(of: message) == nil else { return true }
+            return createOnFirstUse(message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)
+        }
+        guard case .subscribe(let subscribe) = command else { return true }
+        let action: AccessAction = subscribe.group != nil || subscribe.responds ? .consume : .read
+        let channel = subscribe.channel
+        if channel.waitsForTopic, action == .read { return true }
+        for filter in subscribe.filters {
+            guard let name = filter.exact, topics.index(of: name) == nil else { continue }
+            guard !ledger.hasTopicChangeBacklog,
+                createOnFirstUse(name, toDo: action, channel.topicDefaults, grant: channel, sessionIndex, &turn)
+            else { return false }
+        }
+        return true
+    }
+
+    /// Creates a topic if the session may do so. Returns false if the topic exists, but this loop does not know it yet.
+    ///
+    /// - Parameter channel: the options of a subscription, which can give the session extra rights on the topic.
+    private func createOnFirstUse(
+        _ name: TopicName, toDo action: AccessAction, _ defaults: TopicDefaults?, grant channel: ChannelOptions?,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> Bool {
+        guard admitRequest(sessionIndex, at: turn.now) == nil else { return true }
+        var principal = sessions[sessionIndex].principal
+        if let grant = channel?.grant { principal.grants[name] = grant.isEmpty ? nil : grant }
+        guard let creation = try? creationOnFirstUse(name, toDo: action, defaults: defaults, by: principal) else {
+            return true
+        }
+        _ = ledger.createTopic(creation)
+        return find(name, &turn) != nil || !isOutdated(name)
+    }
+
+    /// Returns the topic that a first use creates.
+    ///
+    /// - Throws: a refusal if this use may not create the topic.
+    private func creationOnFirstUse(
+        _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults?, by principal: Principal
+    ) throws(Refusal) -> TopicCreation {
         let rule = access.rule(for: name)
         guard !name.isSystem || principal.hasGrant(to: .create, name), defaults != nil || rule?.isCreatedOnUse == true,
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
@@ -62,11 +115,7 @@ extension Shard {
                 permission: rule?.permission ?? defaults?.permission ?? defaultPermission(under: reservation)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }
-        let result = ledger.createTopic(creation)
-        // Another event loop may have created the topic first.
-        if let topic = find(name, &turn) { return topic }
-        if case .failure(let refusal) = result { throw refusal }
-        throw .topicUnknown(name)
+        return creation
     }
 
     private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
@@ -284,7 +333,7 @@ extension Shard {
         _ turn: inout Turn
     ) -> TopicIndex? {
         // Apply the pending records first: another loop or a peer may just have changed who manages the topic.
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
         switch find(name, toDo: .manage, sessionIndex, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
@@ -399,6 +448,7 @@ extension Shard {
             // Record the action now, and not when the reply is sent. The topic changes even if the client disconnects
             // before the reply.
             record(action, sessionIndex, &turn)
+            sessions[sessionIndex].noteWrite(write.sequence)
             sessions[sessionIndex].deferReply()
             let pending = TopicConfirmations.Write(
                 reply: reply(write.definition), topic: write, connection: connection, reference: reference,
@@ -413,15 +463,15 @@ extension Shard {
         }
         // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that
         // this loop has not applied yet.
-        deliver(ledger.drainMailbox(), &turn)
+        deliverPending(&turn)
     }
 
     /// Answers the requests whose writes the peers have confirmed.
     func confirmTopicWrites(_ turn: inout Turn) {
         let confirmed = topics.confirmations.advance(on: location.loop, peers, ledger, &turn)
-        if !confirmed.isEmpty { deliver(ledger.drainMailbox(), &turn) }
+        if !confirmed.isEmpty { deliverPending(&turn) }
         for write in confirmed {
-            let actual = topics[write.topic.definition.name]?.definition
+            let actual = ledger.definition(of: write.topic.definition.name)
             if let refusal = topics.confirmations.complete(write, actual: actual) {
                 guard let sessionIndex = sessions.index(of: write.connection) else { continue }
                 sessions[sessionIndex].completeDeferredReply()

@@ -5,17 +5,28 @@ extension Shard {
     ///
     /// Call this before any decision that depends on permissions. Otherwise a busy loop could use old permissions,
     /// although another loop has already told a client that a topic is now private.
+    ///
+    /// A change can be too far back in the ``DeliveryBacklog`` for this step. Such a change is newer than the current
+    /// input, because inputs wait for earlier changes (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) {
-        if hasUnappliedTopicChange { deliver(ledger.drainMailbox(), &turn) }
+        if hasUnappliedTopicChange { deliverPending(&turn) }
     }
 
     /// Whether a record that creates, changes or deletes a topic is waiting for this loop.
     var hasUnappliedTopicChange: Bool { ledger.lastTopicChange > topics.deliveredThrough }
 
+    /// Whether this loop has yet to apply a change that affects the permissions of a topic.
+    func isOutdated(_ name: TopicName) -> Bool {
+        guard hasUnappliedTopicChange else { return false }
+        if topics[name]?.definition != ledger.definition(of: name) { return true }
+        // A dead-letter topic has the readers of its original topic.
+        return name.deadLetterSource.map(isOutdated) ?? false
+    }
+
     /// Applies a record's change to the definition of a topic.
     func apply(_ transition: TopicTransition, _ turn: inout Turn) {
         let known = topics[transition.name]?.definition
-        topicWork.updates.add(topics[transition.name]?.followerCount ?? 0)
+        turn.countUpdates(1 + (topics[transition.name]?.followerCount ?? 0))
         if let known, let after = transition.after, known.generation == after.generation {
             return change(to: after, &turn)
         }
@@ -85,7 +96,7 @@ extension Shard {
         guard let topic = topics.index(of: name) else { return }
         topics[topic].silent = Cursor()
         groups.topicEnded(name, &topics, &turn)
-        removeConsumers(ofDeleted: name)
+        removeConsumers(ofDeleted: name, &turn)
         rowDeletions.tableEnded(name, &sessions, &turn)
         for sessionIndex in topics[topic].followerSessions {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
@@ -116,7 +127,7 @@ extension Shard {
         var filters: [ConnectionID: [TopicFilter]] = [:]
         for (filter, subscribers) in subscriptions.wildcards(matching: name) {
             for connection in subscribers {
-                topicWork.updates.add(1)
+                turn.countUpdates(1)
                 if filters[connection] == nil { connections.append(connection) }
                 filters[connection, default: []].append(filter)
             }

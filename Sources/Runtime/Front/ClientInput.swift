@@ -39,7 +39,7 @@ package struct ClientInput<Request> {
 
     /// The work of one turn.
     package enum Step: Equatable {
-        /// Submit the result of ``removeNextRequests()``.
+        /// Submit the result of ``removeNextRequests(isBatched:)``.
         case submitRequests
         /// Decode the start of these bytes, and then call ``markDecoded(_:)``.
         case decode(ByteBuffer)
@@ -133,6 +133,9 @@ package struct ClientInput<Request> {
     /// Whether any requests are postponed. A postponed close counts as a request.
     package var hasPostponedRequests: Bool { !requests.isEmpty || close != nil }
 
+    /// Like ``hasPostponedRequests``, but ignores a postponed close.
+    package var hasQueuedRequests: Bool { !requests.isEmpty }
+
     /// Queues requests behind the postponed ones.
     package mutating func postpone(requests later: [Request]) { requests += later }
 
@@ -149,8 +152,11 @@ package struct ClientInput<Request> {
     }
 
     /// Removes the requests of one turn. Call ``requestsSubmitted()`` after submitting them.
-    package mutating func removeNextRequests() -> [Request] {
-        let next = Array(requests.prefix(Self.requestsPerTurn))
+    ///
+    /// - Parameter isBatched: whether a request may share a turn with others.
+    package mutating func removeNextRequests(isBatched: (Request) -> Bool = { _ in true }) -> [Request] {
+        let count = requests.prefix(Self.requestsPerTurn).prefix(while: isBatched).count
+        let next = Array(requests.prefix(max(1, count)))
         requests.removeFirst(next.count)
         return next
     }

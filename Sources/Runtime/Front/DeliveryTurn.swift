@@ -7,6 +7,8 @@ import Model
 struct DeliveryTurn {
     /// The maximum number of records that are taken from the mailbox together: 512. Such a group is called a slice.
     static let slice = 512
+    /// The loop checks the clock whenever it has served this many receivers: 256.
+    static let receiversPerStep = 256
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
     /// How long the loop pauses between two turns so that it can poll its sockets: 50 µs.

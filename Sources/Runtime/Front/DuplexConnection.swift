@@ -13,7 +13,17 @@ import WebSocket
 /// Input is decoded in short steps. If the loop has no time for the next step, the rest of the input is postponed, and
 /// the connection waits for its turn in the ``InputScheduler``. ``ClientInput`` holds the state for these decisions.
 class DuplexConnection: ClientConnection, ScheduledInput {
-    private typealias Input = ClientInput<(connection: ConnectionID, request: Request)>
+    private typealias Input = ClientInput<Postponed>
+
+    /// A postponed request, or a step that must not overtake the requests before it.
+    private enum Postponed {
+        case request((connection: ConnectionID, request: Request))
+        case step(DialectStep)
+
+        var request: (connection: ConnectionID, request: Request)? {
+            if case .request(let request) = self { request } else { nil }
+        }
+    }
 
     /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
     /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
@@ -22,6 +32,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     private var input = Input()
+    /// When the postponed requests arrived. See ``FrontLoop/submit(_:arrival:postponing:)``.
+    private var arrival = UInt64.max
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// Timer for steps that the protocol adapter has scheduled.
@@ -84,7 +96,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     func takeTurn() {
         switch input.nextStep(on: status) {
         case .submitRequests:
-            execute(input.removeNextRequests(), mayPostpone: true)
+            runNextPostponed(mayPostpone: true)
             let close = input.requestsSubmitted()
             close?()
         case .decode(let bytes):
@@ -133,9 +145,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
         if input.hasPostponedRequests {
-            input.postpone(requests: requests)
+            input.postpone(requests: requests.map(Postponed.request))
         } else {
-            execute(requests, mayPostpone: mayPostpone)
+            execute(requests, arrival: .max, mayPostpone: mayPostpone)
             if input.hasPostponedRequests { scheduleTurn() }
         }
         requests = []
@@ -156,9 +168,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits the postponed requests and then `requests`. Call it before a step that must not overtake them.
-    func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
-        submitPostponedRequests()
+    /// Submits the postponed requests and then `requests`, even if the loop must deliver all waiting records for that.
+    private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
+        while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
     }
 
@@ -170,27 +182,43 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
-        if input.hasPostponedRequests {
-            input.postpone(requests: requests)
-        } else {
-            super.submitDialectRequests(requests)
+        guard stage == .open else { return super.submitDialectRequests(requests) }
+        var requests = requests
+        submit(&requests, mayPostpone: true)
+    }
+
+    /// Submits the next batch of postponed requests, or performs the next postponed step.
+    private func runNextPostponed(mayPostpone: Bool) {
+        let next = input.removeNextRequests { $0.request != nil }
+        guard case .step(let step) = next.first else {
+            return execute(next.compactMap(\.request), arrival: arrival, mayPostpone: mayPostpone)
+        }
+        switch step {
+        case .send, .sendBinary:
+            var noRequests: [(connection: ConnectionID, request: Request)] = []
+            perform(step, .text, &noRequests)
+        case .end(let branch): if let session = branches?.remove(branch) { loop.closed(session) }
+        case .close(let code, let reason):
+            // Nothing that the client sent after an invalid message may run.
+            _ = input.removeAllRequests()
+            close(code: code, reason)
+        default: break
         }
     }
 
-    private func submitPostponedRequests() {
-        if input.hasPostponedRequests { execute(input.removeAllRequests(), mayPostpone: false) }
-    }
-
-    private func execute(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
+    private func execute(
+        _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64, mayPostpone: Bool
+    ) {
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
-            loop.submit(requests) { remaining in
-                input.requeue(remaining)
+            loop.submit(requests, arrival: arrival) { remaining, arrival in
+                self.arrival = arrival
+                input.requeue(remaining.map(Postponed.request))
                 // If the loop is behind, each attempt delivers some of its backlog, so there is no need to rest.
                 if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
-            loop.submit(requests)
+            loop.submit(requests, arrival: arrival)
         }
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
@@ -211,11 +239,17 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Steps of the dialect
 
+    /// Performs the steps that answer a client's messages.
     func perform(_ steps: [DialectStep], _ requests: inout [(connection: ConnectionID, request: Request)]) {
         for step in steps {
             switch step {
-            // This answer must not overtake the replies to the client's earlier requests.
-            case .send, .sendBinary: submitPostponedRequests()
+            case .close(1000, _): break
+            case .send, .sendBinary, .end, .close:
+                // These steps must not overtake the client's earlier requests, so they wait with them.
+                submit(&requests, mayPostpone: true)
+                guard input.hasPostponedRequests else { break }
+                input.postpone(requests: [.step(step)])
+                continue
             default: break
             }
             perform(step, .text, &requests)
@@ -326,7 +360,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             default: perform(step, .text, &requests)
             }
         }
-        submit(&requests)
+        submit(&requests, mayPostpone: true)
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {

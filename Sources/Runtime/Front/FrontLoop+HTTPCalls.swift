@@ -15,7 +15,7 @@ extension FrontLoop {
         guard !commands.isEmpty else { return call.sendReplies() }
         guard !call.isAbandoned else { return call.end(because: HTTPCall.clientIsGone, at: settings.clock().wall) }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        submit(call.requests.map { (connection, $0) }) { PostponedCall(connection, on: self).postpone($0) }
+        submit(call.requests, of: connection)
     }
 
     /// Runs a command that produces several replies. To get each reply after the first, call ``requestNextReply(_:)``.
@@ -30,7 +30,7 @@ extension FrontLoop {
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
         // Mark the session as congested. The broker then sends each further reply only when the caller asks for it.
         congested(connection)
-        submit(call.requests.map { (connection, $0) })
+        submit(call.requests, of: connection)
         return connection
     }
 
@@ -40,36 +40,60 @@ extension FrontLoop {
         drained(connection)
         congested(connection)
     }
+
+    /// Submits the requests of an HTTP call or an event stream, within the loop's time limit for input.
+    ///
+    /// - Returns: the requests that must wait, if there are any. They run later without further calls.
+    @discardableResult
+    func submit(_ requests: [Request], of connection: ConnectionID) -> PostponedRequests? {
+        let requests = requests.map { (connection: connection, request: $0) }
+        var postponed: PostponedRequests?
+        let hadTime = input.runIfTimeIsLeft {
+            submit(requests) { postponed = PostponedRequests($0, of: connection, arrival: $1, on: self) }
+        }
+        return hadTime
+            ? postponed : PostponedRequests(requests[...], of: connection, arrival: ledger.lastSequence, on: self)
+    }
 }
 
-/// The requests of an HTTP call that must wait for earlier changes to topics. Confined to its loop.
-///
-/// The loop allows only a limited amount of topic changes between two pauses. Connections compete for this budget in
-/// the ``InputScheduler``, so the call queues there too. If it only retried on a timer, the connections could use up
-/// the budget every time, and the call would wait forever.
-private final class PostponedCall: ScheduledInput {
+/// The waiting requests of an HTTP call or an event stream. They take turns with the input of other connections in the
+/// ``InputScheduler``. Confined to its loop.
+final class PostponedRequests: ScheduledInput {
     var usage = RecentUsage()
     private let connection: ConnectionID
+    private let arrival: UInt64
     private let loop: FrontLoop
     private var requests: [(connection: ConnectionID, request: Request)] = []
 
-    init(_ connection: ConnectionID, on loop: FrontLoop) {
+    /// - Parameter arrival: see ``FrontLoop/submit(_:arrival:postponing:)``.
+    fileprivate init(
+        _ requests: ArraySlice<(connection: ConnectionID, request: Request)>, of connection: ConnectionID,
+        arrival: UInt64, on loop: FrontLoop
+    ) {
         self.connection = connection
+        self.arrival = arrival
         self.loop = loop
+        self.requests = Array(requests)
+        loop.input.enqueue(self, waitingBytes: 0)
     }
 
-    func postpone(_ rest: ArraySlice<(connection: ConnectionID, request: Request)>) {
-        requests = Array(rest)
-        loop.eventLoop.assumeIsolated().scheduleTask(in: FrontLoop.topicChangeRetry) {
-            self.loop.input.enqueue(self, waitingBytes: 0)
-        }
+    /// Queues a request behind the waiting ones. Returns false, and does nothing, if no request is waiting any more.
+    func append(_ request: Request) -> Bool {
+        guard !requests.isEmpty else { return false }
+        requests.append((connection, request))
+        return true
     }
 
-    /// Submits the requests, unless the call has ended.
+    /// Submits the requests, unless the session has ended.
     func takeTurn() {
+        let due = exchange(&requests, with: [])
         guard !loop.isStopping, loop.sessions.owner(of: connection) != nil else { return }
-        let due = requests
-        loop.submit(due) { postpone($0) }
+        loop.submit(due, arrival: arrival) { rest, _ in
+            requests = Array(rest)
+            loop.eventLoop.assumeIsolated().scheduleTask(in: FrontLoop.topicChangeRetry) {
+                self.loop.input.enqueue(self, waitingBytes: 0)
+            }
+        }
     }
 
     func endTurn() {}

@@ -52,8 +52,9 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
-    /// Whether a pause of this loop is already scheduled because of ``Shard/needsPause``.
-    private var isShardPauseDue = false
+    /// Whether ``deliver()`` is running.
+    private var isDelivering = false
+    private var waitingInputs = WaitingInputs()
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
@@ -98,8 +99,8 @@ package final class FrontLoop {
         ledger = start.ledger
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
-            heads: start.heads,
-            deliveredThrough: start.deliveredThrough)
+            heads: start.heads, deliveredThrough: start.deliveredThrough,
+            receiversPerStep: DeliveryTurn.receiversPerStep)
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -185,10 +186,13 @@ package final class FrontLoop {
         jobs.add(id, as: kind, of: connection, start: start)
     }
 
-    func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
+    /// Submits requests that cannot be postponed. The loop may have to deliver all waiting records first.
+    ///
+    /// - Parameter arrival: as for ``submit(_:arrival:postponing:)``.
+    func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
-        shard.execute(requests, inSteps: true, at: settings.clock(), into: &effects)
+        shard.execute(requests, arrival: arrival, at: settings.clock(), into: &effects)
         // If the requests published messages, deliver them without waiting for a wakeup.
         if isDeliveryUnderway { executeEffects() } else { deliver() }
     }
@@ -199,25 +203,21 @@ package final class FrontLoop {
     /// How long a request waits before it is submitted again, if a loop is busy with earlier changes to topics.
     static let topicChangeRetry = TimeAmount.milliseconds(2)
 
-    /// Like ``submit(_:)``, but stops early if the requests change topics that have many subscriptions on any loop.
-    /// Also stops at a request that must wait until earlier messages are delivered.
+    /// Submits requests, but stops at one that must wait until this loop has delivered earlier records. Also stops at a
+    /// request that changes a topic while any loop is busy with earlier changes.
     ///
-    /// - Parameter postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
+    /// - Parameters:
+    ///   - arrival: for requests that were postponed, the value that `postpone` has received. It keeps them from
+    ///     waiting for records that are newer than they are.
+    ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
-        _ requests: [(connection: ConnectionID, request: Request)],
-        postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>) -> Void
+        _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
+        postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>, _ arrival: UInt64) -> Void
     ) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
-        let count = shard.execute(requests, mayStopEarly: true, inSteps: true, at: settings.clock(), into: &effects)
-        if shard.needsPause, !isShardPauseDue {
-            isShardPauseDue = true
-            pause.then {
-                self.isShardPauseDue = false
-                self.shard.loopPaused()
-            }
-        }
-        if count < requests.count { postpone(requests[count...]) }
+        let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
+        if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // A client that waits for the backlog spends its own turn on delivering it. Other clients get their replies at
         // once.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
@@ -231,7 +231,7 @@ package final class FrontLoop {
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
-        shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
+        shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
     }
 
     /// Called when the mailbox is no longer empty.
@@ -262,31 +262,64 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
+        // If an effect has caused this call, new effects only queue up, so the clock would not show their cost. Leave
+        // the backlog to a later call.
+        guard !isExecuting else {
+            return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
+        }
         turn.startSlice(at: now.monotonic)
         let end = now.monotonic + DeliveryTurn.length
         var hadRecords = false
+        isDelivering = true
         repeat {
-            // If an effect has caused this call, new effects only queue up, so the clock would not show their cost.
-            // Leave the backlog to a later call.
-            if isExecuting, isBehind { break }
             if shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects) { hadRecords = true }
             executeEffects()
             now = settings.clock()
+            while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
+                input()
+                now = settings.clock()
+                if now.monotonic > end { break }
+            }
         } while shard.hasBacklog && now.monotonic <= end
+        isDelivering = false
         let isOver = turn.end(at: now.monotonic)
-        guard isBehind || isOver, !isDeliveryDue else { return hadRecords }
+        if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
+        return hadRecords
+    }
+
+    private func scheduleDelivery(afterPause: Bool) {
+        guard !isDeliveryDue else { return }
         isDeliveryDue = true
-        if isOver {
+        if afterPause {
             pause.then { self.continueDelivery() }
         } else {
             eventLoop.assumeIsolated().execute { self.continueDelivery() }
         }
-        return hadRecords
     }
 
     private func continueDelivery() {
         isDeliveryDue = false
         deliver()
+    }
+
+    /// Runs `input` once the shard has delivered the records up to the local sequence number `sequence`, and after the
+    /// inputs that are waiting already. See ``WaitingInputs``.
+    @inline(__always)
+    private func afterDelivering(through sequence: UInt64, _ input: @escaping () -> Void) {
+        if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
+        waitingInputs.append(needing: sequence, input)
+        if waitingInputs.isFull {
+            shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
+            executeEffects()
+            waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough)?()
+        }
+        if !isDeliveryDue { deliver() }
+    }
+
+    /// Runs `input` once the shard has applied all changes to topics that the node has now.
+    @inline(__always)
+    private func afterTopicChanges(_ input: @escaping () -> Void) {
+        afterDelivering(through: ledger.lastTopicChange, input)
     }
 
     /// Called when more records are synced or replicated, if this loop is waiting for them.
@@ -319,8 +352,10 @@ package final class FrontLoop {
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
         jobs.jobEnded(id, as: .logRead)
-        pages.append((id, result))
-        if !arePagesDue { processPages() }
+        afterDelivering(through: result.lastRecordNeeded(from: ledger)) { [self] in
+            pages.append((id, result))
+            if !arePagesDue { processPages() }
+        }
     }
 
     /// Takes the pages that were read from the log and passes them to the broker. Pauses at the time limit
@@ -342,11 +377,17 @@ package final class FrontLoop {
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
         jobs.jobEnded(id, as: .description)
-        shard.described(id, result, into: &effects)
-        executeEffects()
+        afterTopicChanges { [self] in
+            shard.described(id, result, into: &effects)
+            executeEffects()
+        }
     }
 
     func queried(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
+        afterTopicChanges { [self] in processQueryResult(id, result) }
+    }
+
+    private func processQueryResult(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
         switch result {
         case .success(let chunk):
             if chunk.end != nil { queries[id] = nil }
@@ -378,12 +419,18 @@ package final class FrontLoop {
     }
 
     func interestConfirmed(_ id: InterestID) {
-        shard.interestConfirmed(id, at: settings.clock(), into: &effects)
-        executeEffects()
+        afterDelivering(through: ledger.lastSequence) { [self] in
+            shard.interestConfirmed(id, at: settings.clock(), into: &effects)
+            executeEffects()
+        }
     }
 
     func presenceChanged(_ events: [PresenceEvent]) {
         webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
+        afterTopicChanges { [self] in enqueuePresence(events) }
+    }
+
+    private func enqueuePresence(_ events: [PresenceEvent]) {
         var routing: [PresenceEvent] = []
         for event in events {
             switch event.key.scope.kind {
@@ -422,8 +469,10 @@ package final class FrontLoop {
 
     func peersChanged(_ peers: LivingPeers) {
         webhooks?.run { $0.peersChanged(peers, at: $1.monotonic, into: &$2) }
-        shard.peersChanged(peers, at: settings.clock(), into: &effects)
-        executeEffects()
+        afterTopicChanges { [self] in
+            shard.peersChanged(peers, at: settings.clock(), into: &effects)
+            executeEffects()
+        }
     }
 
     func deliver(_ peerMessage: PeerMessage) {
@@ -431,6 +480,10 @@ package final class FrontLoop {
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
+        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in route(peerMessage) }
+    }
+
+    private func route(_ peerMessage: PeerMessage) {
         switch peerMessage {
         case .consumer(.assigned), .consumer(.returned):
             enqueueGroupMessage(peerMessage)
@@ -477,14 +530,18 @@ package final class FrontLoop {
     }
 
     func returnUndelivered(_ peerMessage: PeerMessage) {
-        shard.lost(peerMessage, at: settings.clock(), into: &effects)
-        executeEffects()
+        afterTopicChanges { [self] in
+            shard.lost(peerMessage, at: settings.clock(), into: &effects)
+            executeEffects()
+        }
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
         jobs.jobEnded(id, as: .presenceList)
-        presenceInbox.append(.list(id, result))
-        processPresence()
+        afterTopicChanges { [self] in
+            presenceInbox.append(.list(id, result))
+            processPresence()
+        }
     }
 
     func verified(_ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>) {
@@ -545,6 +602,8 @@ package final class FrontLoop {
             polling.stop()
             port.wake()
         }
+        // Any input can leave records undelivered.
+        if !isDelivering, isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: true) }
         if !flushQueue.isScheduled { endTurn() }
         scheduleWakeUp()
     }

@@ -23,6 +23,7 @@ final class StreamConnection: ClientConnection {
     private var stalledHeartbeats = 0
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
+    private weak var postponed: PostponedRequests?
 
     /// - Parameter fields: additional header lines for the response, whether it is a stream or an error.
     init(stream: any StreamDialect, loop: FrontLoop, fields: [String], opening: ClientOpening) {
@@ -48,7 +49,12 @@ final class StreamConnection: ClientConnection {
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         unanswered = requests.reduce(0) { $0 + $1.request.command.replyCount }
-        super.submitDialectRequests(requests)
+        guard stage == .open, let connection, !requests.isEmpty else { return super.submitDialectRequests(requests) }
+        submit(requests.map(\.request), of: connection)
+    }
+
+    private func submit(_ requests: [Request], of connection: ConnectionID) {
+        if let waiting = loop.submit(requests, of: connection) { postponed = waiting }
     }
 
     // MARK: From the client
@@ -91,7 +97,7 @@ final class StreamConnection: ClientConnection {
             guard stage == .open, let connection else { return }
             switch step {
             case .send(let text): writeOrHold(text)
-            case .request(let request): loop.submit([(connection, request)])
+            case .request(let request): if postponed?.append(request) != true { submit([request], of: connection) }
             case .close(let code, let reason): close(code: code, reason)
             case .wake(let delay):
                 dueTimer?.cancel()

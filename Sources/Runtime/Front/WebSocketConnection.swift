@@ -118,10 +118,11 @@ final class WebSocketConnection: DuplexConnection {
                 guard !isUnauthenticated || countBeforeAuthentication(bytes) else { continue }
                 guard let steps = dialect.steps(forBinary: bytes) else {
                     writePongs(&pongs, &pongCount)
-                    submitAll(&requests)
                     loop.counters[.violations] += 1
-                    close(.unsupportedData, "only text messages are supported")
-                    continue
+                    submitLast(&requests) { [unowned self] in
+                        close(.unsupportedData, "only text messages are supported")
+                    }
+                    break decoding
                 }
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1

@@ -278,6 +278,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
 
+    package func definition(of name: TopicName) -> TopicDefinition? { shared.read { $0.registry.topic(name) } }
+
     package var lastSequence: UInt64 { shared.read { $0.sequence } }
 
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }

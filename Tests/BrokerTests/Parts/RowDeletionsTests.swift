@@ -21,7 +21,7 @@ struct RowDeletionsTests {
         var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
         append(.delete, "a", to: &deletions)
         append(.update, "b", to: &deletions)
-        for _ in 0..<2 { deletions.readRows(of: table, Topics(), &turn) }
+        for _ in 0..<2 { deletions.readRows(of: table, through: 0, Topics(), &turn) }
         #expect(turn.words == ["read table"])
         #expect(deletions.isBlocking(table) && !deletions.isBlocking(topic("other")))
         let id = try #require(turn.effects.compactMap { if case .read(let id, _) = $0 { id } else { nil } }.first)

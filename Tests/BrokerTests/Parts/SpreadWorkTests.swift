@@ -53,23 +53,6 @@ struct TopicWorkTests {
     }
 }
 
-@Suite("The counts of updated subscriptions")
-struct SubscriptionUpdatesTests {
-    @Test("add up the batches until the loop pauses, and ignore updates between batches")
-    func batches() {
-        var updates = SubscriptionUpdates()
-        for count in [2, 3] {
-            updates.add(100)
-            updates.batchStarted()
-            updates.add(count)
-            updates.batchEnded()
-        }
-        #expect(updates.inBatch == 3 && updates.sincePause == 5)
-        updates.loopPaused()
-        #expect(updates.sincePause == 0)
-    }
-}
-
 @Suite("A paced queue")
 struct PacedQueueTests {
     @Test("admits a burst at once, and releases the rest later, in order and without duplicates")

@@ -342,6 +342,10 @@ private final class LoneLedger: Ledger {
         .failure(.notSupported("not here"))
     }
 
+    func definition(of name: TopicName) -> TopicDefinition? { registry.topic(name) }
+
+    var lastSequence: UInt64 { sequence }
+
     var lastTopicChange: UInt64 { mailbox.last { $0.transition != nil }?.sequence ?? 0 }
 
     func drainMailbox() -> [Sequenced] {

@@ -49,6 +49,10 @@ final class LoopLedger: Ledger {
         write(name) { sequencer, wall, batch in sequencer.destroy(name, authorizedBy: known, at: wall, into: &batch) }
     }
 
+    func definition(of name: TopicName) -> TopicDefinition? { ledger.sequencer.registry.topic(name) }
+
+    var lastSequence: UInt64 { ledger.sequencer.sequence }
+
     var lastTopicChange: UInt64 { ledger.lastTopicChange }
 
     func drainMailbox() -> [Sequenced] { ledger.mailboxes.drain(loop) }
