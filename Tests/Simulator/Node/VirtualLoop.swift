@@ -22,6 +22,10 @@ final class VirtualLoop {
     private var interests: [UInt64: InterestID] = [:]
     private var deadlineAt = MonotonicTime.distantFuture
     private var isWakeScheduled = false
+    private var isStepScheduled = false
+    private var waitingInputs = WaitingInputs()
+    /// The requests that wait for the delivery of earlier records, oldest first.
+    private var postponed: [(session: ConnectionID, requests: [Request], arrival: UInt64)] = []
 
     init(process: VirtualProcess, index: Int) {
         self.process = process
@@ -36,11 +40,13 @@ final class VirtualLoop {
         settings.pageMessages = 8
         // A very low limit, so that a wildcard subscription for two topics needs several iterations of the event loop.
         settings.topicsPerTurn = 1
+        // Most loops deliver in tiny steps, so that all other inputs also arrive in the middle of a backlog.
+        let receiversPerStep = world.randomChance(0.2) ? Int.max : world.randomChance(0.5) ? 1 : 4
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
             location: ShardLocation(
                 origin: process.identity.origin, loop: index, loops: process.node.settings.loops), topics: topics,
-            heads: heads, deliveredThrough: sequencer.sequence)
+            heads: heads, deliveredThrough: sequencer.sequence, receiversPerStep: receiversPerStep)
     }
 
     private var now: Now { Now(monotonic: world.now, wall: process.node.wall) }
@@ -93,8 +99,28 @@ final class VirtualLoop {
     }
 
     func receive(_ requests: [Request], from connection: ConnectionID) {
-        shard.execute(requests.map { (connection, $0) }, at: now, into: &effects)
+        submit(requests, of: connection, arrival: .max)
         deliver()
+    }
+
+    /// Submits requests, and postpones those that must wait. The requests of one session stay in order.
+    private func submit(_ requests: [Request], of session: ConnectionID, arrival: UInt64) {
+        var count = 0
+        if !postponed.contains(where: { $0.session == session }) {
+            count = shard.execute(
+                requests.map { (session, $0) }, mayStopEarly: true, arrival: arrival, at: now, into: &effects)
+        }
+        guard count < requests.count else { return }
+        postponed.append((session, Array(requests[count...]), min(arrival, ledger.lastSequence)))
+    }
+
+    /// Runs `input` once the shard has delivered the records up to the local sequence number `sequence`.
+    private func afterDelivering(through sequence: UInt64, _ input: @escaping (VirtualLoop) -> Void) {
+        afterEffects { loop in
+            if loop.waitingInputs.isEmpty, loop.shard.deliveredThrough >= sequence { return input(loop) }
+            loop.waitingInputs.append(needing: sequence) { [unowned loop] in input(loop) }
+            loop.deliver()
+        }
     }
 
     /// Reads the mailbox after a delay.
@@ -121,24 +147,34 @@ final class VirtualLoop {
 
     func interestConfirmed(_ number: UInt64) {
         guard let id = interests.removeValue(forKey: number) else { return }
-        afterEffects { $0.shard.interestConfirmed(id, at: $0.now, into: &$0.effects) }
+        afterDelivering(through: ledger.lastSequence) { $0.shard.interestConfirmed(id, at: $0.now, into: &$0.effects) }
     }
 
     func presenceChanged(_ events: [PresenceEvent]) {
-        afterEffects { $0.shard.presenceChanged(events, at: $0.now, into: &$0.effects) }
+        afterDelivering(through: ledger.lastTopicChange) {
+            $0.shard.presenceChanged(events, at: $0.now, into: &$0.effects)
+        }
     }
 
     func start() { afterEffects { $0.shard.startQueueGroups(at: $0.now, into: &$0.effects) } }
 
     func peersChanged(_ peers: LivingPeers) {
-        afterEffects { $0.shard.peersChanged(peers, at: $0.now, into: &$0.effects) }
+        afterDelivering(through: ledger.lastTopicChange) {
+            $0.shard.peersChanged(peers, at: $0.now, into: &$0.effects)
+        }
     }
 
     func receive(_ peerMessage: PeerMessage) {
-        afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) }
+        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) {
+            $0.shard.route(peerMessage, at: $0.now, into: &$0.effects)
+        }
     }
 
-    func lost(_ peerMessage: PeerMessage) { afterEffects { $0.shard.lost(peerMessage, at: $0.now, into: &$0.effects) } }
+    func lost(_ peerMessage: PeerMessage) {
+        afterDelivering(through: ledger.lastTopicChange) {
+            $0.shard.lost(peerMessage, at: $0.now, into: &$0.effects)
+        }
+    }
 
     func end() {
         for connection in connections { connection?.disconnectClient() }
@@ -151,13 +187,26 @@ final class VirtualLoop {
         if !isRunningEffects { process.after(.zero) { [weak self] in self?.runEffects() } }
     }
 
+    /// Delivers one step of records, and then continues the work that has waited for them.
     private func deliver() {
-        var mail = ledger.drainMailbox()
-        if process.node.settings.flaw == .losesMail, !mail.isEmpty, world.randomChance(0.02) {
-            mail.removeFirst()
+        if process.node.settings.flaw == .losesMail, world.randomChance(0.02) {
+            shard.deliver(Array(ledger.drainMailbox().dropFirst()), at: now, into: &effects)
         }
-        shard.deliver(mail, at: now, into: &effects)
+        shard.deliverStep(takingAtMost: .max, at: now, into: &effects)
+        while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) { input() }
+        for entry in exchange(&postponed, with: []) {
+            submit(entry.requests, of: entry.session, arrival: entry.arrival)
+        }
         runEffects()
+    }
+
+    private func scheduleStep() {
+        guard shard.isBehind || !postponed.isEmpty, !isStepScheduled else { return }
+        isStepScheduled = true
+        process.after(world.randomDuration(.zero ... .microseconds(300))) { [weak self] in
+            self?.isStepScheduled = false
+            self?.deliver()
+        }
     }
 
     private func runEffects() {
@@ -173,6 +222,7 @@ final class VirtualLoop {
         }
         isRunningEffects = false
         process.runControlPlane()
+        scheduleStep()
         scheduleDeadline()
     }
 
@@ -241,7 +291,10 @@ final class VirtualLoop {
         case .read(let id, let read):
             process.disk.read(read) { [weak self] page in
                 guard let self else { return }
-                shard.page(id, .success(page), at: now, into: &effects)
+                let result = Result<TopicPage, Refusal>.success(page)
+                afterDelivering(through: result.lastRecordNeeded(from: ledger)) {
+                    $0.shard.page(id, result, at: $0.now, into: &$0.effects)
+                }
                 runEffects()
             }
         case .describe(let id, _):
@@ -271,7 +324,9 @@ final class VirtualLoop {
             process.after(.zero) { [weak self] in
                 guard let self else { return }
                 let list = process.plane.presence(of: topic, limit: limit)
-                afterEffects { $0.shard.presenceListed(id, .success(list), into: &$0.effects) }
+                afterDelivering(through: ledger.lastTopicChange) {
+                    $0.shard.presenceListed(id, .success(list), into: &$0.effects)
+                }
             }
         case .hold, .release: preconditionFailure("no limit of requests a second is simulated")
         case .record: break  // The real node publishes it like any message.
