@@ -6,6 +6,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
+import mqtt
 from cluster import Cluster
 from crowd import address, connection, parsed, upgrade
 from live import LIMIT, live
@@ -50,6 +51,58 @@ def test_a_cheap_request_overtakes_costly_input(node):
                 wire.socket.sendall(request("publish", topicName="order", message="costly") + COSTLY)
             bystander.say("publish", topicName="order", message="cheap")
         assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+
+
+@pytest.fixture
+def costly_topic(node):
+    """Creates the topic `t`, whose 500 subscribers have different filters, and the topic `last`."""
+    with ExitStack() as stack:
+        admin = stack.enter_context(live(node))
+        admin.create("t")
+        admin.create("last")
+        for number in range(500):
+            wire = stack.enter_context(closing(Wire(node)))
+            wire.say("subscribe", id=1, topicName="t", filters={"number": number})
+            wire.answer(1)
+        yield
+
+
+def pong_comes_before_the_last_message(node, send_burst):
+    """`send_burst` publishes many messages to `t`, and then one to `last`. Another client pings after that."""
+    with closing(Wire(node)) as bystander:
+        bystander.say("subscribe", id=1, topicName="last")
+        bystander.answer(1)
+        # The kernel reports the socket that was read last as the first ready one. That must not be the bystander's.
+        Wire(node).close()
+        with stopped(node):
+            send_burst()
+            bystander.say("ping", id="ping")
+        frames = []
+        while not (any("the end" in frame for frame in frames) and any('"pong"' in frame for frame in frames)):
+            frames += bystander.receive()
+        return '"pong"' in next(frame for frame in frames if "the end" in frame or '"pong"' in frame)
+
+
+@pytest.mark.parametrize("method", ["ping", "subscribe", "create-topic"])
+def test_a_request_overtakes_a_costly_burst_whatever_another_client_asks_for(node, costly_topic, method):
+    many = {"method": "publish", "attributes": {"topicName": ",".join("t" * 100), "message": {"number": -1}}}
+    last = {"method": "publish", "attributes": {"topicName": "last", "message": "the end"}}
+    with closing(Wire(node)) as publisher, closing(Wire(node)) as other:
+
+        def send_burst():
+            publisher.say("batch", messages=[many] * 9 + [last])
+            other.say(method, id=1, topicName="new" if method == "create-topic" else "t")
+
+        assert pong_comes_before_the_last_message(node, send_burst)
+
+
+@pytest.mark.parametrize("ending", [mqtt.packet(0xC0), mqtt.packet(0xF7)], ids=["PINGREQ", "invalid packet"])
+def test_a_request_overtakes_a_costly_burst_however_an_mqtt_client_ends_it(node, costly_topic, ending):
+    with closing(mqtt.Client(node)) as client:
+        packets = [client.packets.publish("t", b'{"number":-1}')] * 900
+        packets += [client.packets.publish("new", b"1"), client.packets.publish("last", b'"the end"'), ending]
+        assert pong_comes_before_the_last_message(node, lambda: client.send(*packets))
+        assert client.read()[0] == (0xD0 if ending == mqtt.packet(0xC0) else 0xE0)
 
 
 @pytest.mark.parametrize("ending", [b"", masked(0x88, b"")], ids=["without a close frame", "with a close frame"])
