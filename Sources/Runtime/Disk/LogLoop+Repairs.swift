@@ -6,7 +6,7 @@ import Model
 extension LogLoop {
     /// Reports the damage that was found when the log was opened, so that the node asks its peers for the lost records.
     mutating func enableRepairs() {
-        do { report(try log.enableRepairs()) } catch { notify(.maintenanceFailed(error)) }
+        do { report(try log.enableRepairs()) } catch { observer.notify(.maintenanceFailed(error)) }
     }
 
     /// Returns the next piece of work for the scrub, the background check that reads closed segments to find disk
@@ -28,7 +28,7 @@ extension LogLoop {
             scrubAt = now + max(.milliseconds(5), pause)
         } catch {
             scrubAt = now + settings.compactionInterval
-            notify(.maintenanceFailed(error))
+            observer.notify(.maintenanceFailed(error))
         }
         reportCounters()
     }
@@ -41,7 +41,7 @@ extension LogLoop {
 
     /// Examines the segments in which a read or the background check (scrub) has hit an error, and reports any damage.
     mutating func examine() {
-        do { report(try log.examineSuspects()) } catch { notify(.maintenanceFailed(error)) }
+        do { report(try log.examineSuspects()) } catch { observer.notify(.maintenanceFailed(error)) }
     }
 
     /// Writes recovered records back to the damaged segments. A segment is rewritten once the peers have answered all
@@ -49,17 +49,17 @@ extension LogLoop {
     mutating func writeRepairs() {
         guard !hasFailed else { return }
         do {
-            while let repaired = try log.writeRepairs() { notify(.repaired(repaired)) }
+            while let repaired = try log.writeRepairs() { observer.notify(.repaired(repaired)) }
         } catch {
-            if let failure = log.failure { fail(failure) } else { notify(.maintenanceFailed(error)) }
+            if let failure = log.failure { fail(failure) } else { observer.notify(.maintenanceFailed(error)) }
         }
         reportCounters()
     }
 
     private func report(_ found: FoundDamage) {
         reportCounters()
-        if !found.isEmpty { notify(.damaged(found)) }
+        if !found.isEmpty { observer.notify(.damaged(found)) }
     }
 
-    private func reportCounters() { notify(.repairs(log.repairCounters, pending: log.pendingRepairs)) }
+    private func reportCounters() { observer.notify(.repairs(log.repairCounters, pending: log.pendingRepairs)) }
 }

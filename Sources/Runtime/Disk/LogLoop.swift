@@ -7,7 +7,7 @@ struct LogLoop: ~Copyable {
     var log: Log
     let settings: LogThread.Settings
     let clocks: @Sendable () -> Now
-    let notify: @Sendable (LogThread.Notice) -> Void
+    let observer: any LogObserver
     /// Records that have a sequence number but are not written to the log yet.
     private var pending = Deque<Sequenced>()
     private var reads: ReadQueue
@@ -47,13 +47,13 @@ struct LogLoop: ~Copyable {
 
     init(
         log: Log, reads: ReadQueue, settings: LogThread.Settings, clocks: @escaping @Sendable () -> Now,
-        notify: @escaping @Sendable (LogThread.Notice) -> Void
+        observer: any LogObserver
     ) {
         self.log = log
         self.reads = reads
         self.settings = settings
         self.clocks = clocks
-        self.notify = notify
+        self.observer = observer
         indexBudget = settings.indexBytes.map { IndexBudget(limit: $0) }
         notifiedDurable = log.durableThrough
         let now = clocks().monotonic
@@ -111,7 +111,7 @@ struct LogLoop: ~Copyable {
 
     private mutating func checkIndex(mayHaveShrunk: Bool) {
         guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
-        notify(.indexShortage(shortage))
+        observer.notify(.indexShortage(shortage))
     }
 
     private mutating func startSyncIfDue(_ syncs: DiskMailbox<SyncTicket?>) {
@@ -173,10 +173,10 @@ struct LogLoop: ~Copyable {
         if let syncStartedAt {
             guard !isSlow, clocks().monotonic - syncStartedAt >= settings.slowSyncLimit else { return }
             isSlow = true
-            if !isStalled { notify(.slow(settings.slowSyncLimit)) }
+            if !isStalled { observer.notify(.slow(settings.slowSyncLimit)) }
         } else if isSlow {
             isSlow = false
-            if !isStalled { notify(.recovered) }
+            if !isStalled { observer.notify(.recovered) }
         }
     }
 
@@ -201,12 +201,12 @@ struct LogLoop: ~Copyable {
             write(written)
             do { reply(.success(try log.beginBackup())) } catch { reply(.failure(error)) }
         case .endBackup(let reply):
-            do { try log.endBackup() } catch { notify(.maintenanceFailed(error)) }
+            do { try log.endBackup() } catch { observer.notify(.maintenanceFailed(error)) }
             reply()
         case .enableRepairs:
             // Report the stall again. The first report may have been sent while the log was being opened, before its
             // owner was ready for notices.
-            if isStalled { notify(.stalled(stallCause)) }
+            if isStalled { observer.notify(.stalled(stallCause)) }
             enableRepairs()
         case .repair(let records): log.repair(records)
         case .resolve(let run, let outcome):
@@ -263,7 +263,7 @@ struct LogLoop: ~Copyable {
     private mutating func reportRecovery() {
         guard isStalled, pending.isEmpty, !log.isShortOfSpace else { return }
         isStalled = false
-        notify(isSlow ? .slow(settings.slowSyncLimit) : .recovered)
+        observer.notify(isSlow ? .slow(settings.slowSyncLimit) : .recovered)
     }
 
     private mutating func stall(_ error: StorageError) {
@@ -273,7 +273,7 @@ struct LogLoop: ~Copyable {
         guard !isStalled else { return }
         isStalled = true
         stallCause = error
-        notify(.stalled(error))
+        observer.notify(.stalled(error))
     }
 
     mutating func fail(_ error: StorageError) {
@@ -281,7 +281,7 @@ struct LogLoop: ~Copyable {
         hasFailed = true
         // Stop compacting the log, because it has failed.
         compactAt = .distantFuture
-        notify(.failed(error))
+        observer.notify(.failed(error))
     }
 
     /// Answers the queued lookups of message locations (surveys) in order, until ``readTimeLimit`` is reached.
@@ -400,7 +400,7 @@ struct LogLoop: ~Copyable {
         guard log.durableThrough > notifiedDurable, !hasFailed else { return }
         let isAwaited = awaitedThrough > notifiedDurable
         notifiedDurable = log.durableThrough
-        notify(.durable(through: notifiedDurable, isAwaited: isAwaited))
+        observer.notify(.durable(through: notifiedDurable, isAwaited: isAwaited))
     }
 
     /// Applies retention and plans the next compaction. Returns the work for the compaction thread, if there is any.
@@ -420,12 +420,12 @@ struct LogLoop: ~Copyable {
     private mutating func runCompactionStep(_ body: (inout Log) throws(StorageError) -> CompactionSummary) {
         do {
             let done = try body(&log)
-            if done != CompactionSummary() { notify(.compacted(done)) }
+            if done != CompactionSummary() { observer.notify(.compacted(done)) }
         } catch {
             if let failure = log.failure {
                 fail(failure)
             } else if error != .full || !isStalled {
-                notify(.maintenanceFailed(error))
+                observer.notify(.maintenanceFailed(error))
             }
         }
         notifyDurable()
@@ -436,7 +436,7 @@ struct LogLoop: ~Copyable {
             do {
                 try log.close()
             } catch {
-                notify(.maintenanceFailed(error))
+                observer.notify(.maintenanceFailed(error))
             }
         }
         notifyDurable()

@@ -2,6 +2,12 @@ import Journal
 import Model
 import Synchronization
 
+/// Receives the notices of a ``LogThread``. In a node, this is the ``LogMonitor``.
+package protocol LogObserver: Sendable {
+    /// Called on the log thread.
+    func notify(_ notice: LogThread.Notice)
+}
+
 /// Runs the node's log on its own thread. Three more threads do the slow disk work: one syncs, one compacts and one
 /// reads.
 ///
@@ -78,12 +84,10 @@ package final class LogThread: Sendable {
 
     /// Starts the threads for an open log.
     ///
-    /// - Parameters:
-    ///   - clocks: reads the monotonic clock and the wall clock.
-    ///   - notify: called on the log thread. A node passes ``LogMonitor/handle(_:)``, which forwards each notice.
+    /// - Parameter clocks: reads the monotonic clock and the wall clock.
     package init(
         log: Log, storage: any Storage, settings: Settings = Settings(), clocks: @escaping @Sendable () -> Now,
-        notify: @escaping @Sendable (Notice) -> Void
+        observer: any LogObserver
     ) {
         self.settings = settings
         threads = Mutex([])
@@ -103,7 +107,7 @@ package final class LogThread: Sendable {
         let readThread = Self.worker("roost-read", for: reads) { mailbox.put(.diskRead($0.perform(on: storage))) }
         let logThread = LinkThread(name: "roost-log") { [weak self] in
             var loop = LogLoop(
-                log: log, reads: ReadQueue(disk: reads), settings: settings, clocks: clocks, notify: notify)
+                log: log, reads: ReadQueue(disk: reads), settings: settings, clocks: clocks, observer: observer)
             loop.run(mailbox, syncs, compactions) { written in self?.backlog.subtract(written, ordering: .relaxed) }
             reads.put(nil)
         }

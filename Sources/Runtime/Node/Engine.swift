@@ -67,9 +67,8 @@ package final class Engine: Sendable {
         var diskLogger = logger
         diskLogger[metadataKey: "directory"] = "\(settings.directory)"
         logMonitor = LogMonitor(ledger: ledger, loops: loops, logger: diskLogger)
-        log = LogThread(log: opened, storage: storage, settings: settings.logThread, clocks: clock) { [logMonitor] in
-            logMonitor.handle($0)
-        }
+        log = LogThread(
+            log: opened, storage: storage, settings: settings.logThread, clocks: clock, observer: logMonitor)
         backups = Backups(log: log, storage: storage, identity: identity, epoch: run.epoch, clock: clock)
         audit = AuditLog(ledger: ledger, node: settings.name, clock: { clock().wall }, logger: logger)
         group = MultiThreadedEventLoopGroup(numberOfThreads: 1)

@@ -5,7 +5,7 @@ import Synchronization
 
 /// Forwards the log thread's notifications (syncs, disk problems, repairs) to waiting publishers, the control plane and
 /// the logger.
-final class LogMonitor: Sendable {
+final class LogMonitor: LogObserver {
     private let ledger: SharedLedger
     private let loops: ClientLoops
     private let logger: Logger
@@ -28,8 +28,7 @@ final class LogMonitor: Sendable {
     /// Counters of damage and repairs in the log. `pending` is the number of damaged ranges that may still be repaired.
     var repairs: (counters: RepairCounters, pending: Int) { state.withLock { $0.repairs } }
 
-    /// Handles a notification. Called on the log thread.
-    func handle(_ notice: LogThread.Notice) {
+    func notify(_ notice: LogThread.Notice) {
         let control = state.withLock { $0.control }
         switch notice {
         case .durable(let sequence, let isAwaited):

@@ -8,11 +8,11 @@ import Testing
 @Suite("The log's thread", .timeLimit(.minutes(30)))
 struct LogThreadTests {
     /// Collects the thread's notices in order.
-    private final class NoticeLog: Sendable {
+    private final class NoticeLog: LogObserver {
         private let mailbox = DiskMailbox<LogThread.Notice>()
         private let taken = Mutex<[LogThread.Notice]>([])
 
-        func put(_ notice: LogThread.Notice) { mailbox.put(notice) }
+        func notify(_ notice: LogThread.Notice) { mailbox.put(notice) }
 
         /// Waits for the first notice for which `body` returns a value, and skips the others. Returns nil on timeout.
         func first<Value>(_ body: (LogThread.Notice) -> Value?) -> Value? {
@@ -41,7 +41,7 @@ struct LogThreadTests {
     private func thread(_ settings: LogThread.Settings = LogThread.Settings()) throws -> LogThread {
         LogThread(
             log: try Log.open(storage).log, storage: storage, settings: settings,
-            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, notify: { [notices] in notices.put($0) })
+            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, observer: notices)
     }
 
     private func read(_ thread: LogThread, through: UInt64 = 0) -> Result<TopicPage, StorageError>? {
@@ -73,7 +73,7 @@ struct LogThreadTests {
         let spent = Mutex(Duration.zero)
         let thread = LogThread(
             log: try Log.open(storage).log, storage: storage,
-            clocks: { Now(monotonic: LinkClock.now() + spent.withLock { $0 }, wall: .at(2_000)) }, notify: { _ in })
+            clocks: { Now(monotonic: LinkClock.now() + spent.withLock { $0 }, wall: .at(2_000)) }, observer: notices)
         let deadline = LinkClock.now() + testTimeout
         // Hold the thread, so that it receives all requests at once.
         let (entered, gate) = (DiskMailbox<Bool>(), DiskMailbox<Bool>())
@@ -320,7 +320,7 @@ struct LogThreadTests {
         for _ in 0..<30 { try log.store([author.message()]) }
         let thread = LogThread(
             log: log, storage: storage, settings: settings,
-            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, notify: { [notices] in notices.put($0) })
+            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, observer: notices)
         #expect(notices.first { if case .compacted(let done) = $0 { done.dropped > 0 } else { nil } } == true)
         let statistics = DiskMailbox<TopicStatistics>()
         thread.statistics(of: [news]) { statistics.put($0[0]) }

@@ -38,7 +38,7 @@ struct SlowReadTests {
         settings.scrubDelay = reader == .scrub ? .zero : .seconds(3_600)
         let thread = LogThread(
             log: log, storage: storage, settings: settings,
-            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, notify: { [notices] in notices.put($0) })
+            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, observer: NoticeForwarder(mailbox: notices))
         thread.enableRepairs()
         for _ in 0..<count { read(as: reader, from: thread) }
         _ = entered.drain(until: deadline)
@@ -99,4 +99,11 @@ struct SlowReadTests {
         #expect(answers.drain(until: deadline) == [[1, 2]])
         thread.close()
     }
+}
+
+/// Puts the log thread's notices into a mailbox.
+private struct NoticeForwarder: LogObserver {
+    let mailbox: DiskMailbox<LogThread.Notice>
+
+    func notify(_ notice: LogThread.Notice) { mailbox.put(notice) }
 }
