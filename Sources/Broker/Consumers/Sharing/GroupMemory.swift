@@ -4,11 +4,21 @@
 /// charged to another user in the group. So a user who is at a limit cannot slow down a group that has other users.
 struct GroupMemory {
     /// Amounts of memory, in bytes.
-    struct Usage: Equatable {
+    struct Usage: AdditiveArithmetic {
         /// The memory for the dispatchers' read positions (cursors) in topics.
         var positions = 0
         /// The memory for the messages that are waiting or in flight.
         var messages = 0
+
+        static let zero = Usage()
+
+        static func + (left: Usage, right: Usage) -> Usage {
+            Usage(positions: left.positions + right.positions, messages: left.messages + right.messages)
+        }
+
+        static func - (left: Usage, right: Usage) -> Usage {
+            Usage(positions: left.positions - right.positions, messages: left.messages - right.messages)
+        }
     }
 
     /// The approximate size of a dispatcher's read position (cursor) in one topic, in bytes.
@@ -23,11 +33,7 @@ struct GroupMemory {
     private var users: [String: Usage] = [:]
 
     /// The memory of all users together.
-    var total: Usage {
-        users.values.reduce(Usage()) {
-            Usage(positions: $0.positions + $1.positions, messages: $0.messages + $1.messages)
-        }
-    }
+    var total: Usage { users.values.reduce(.zero, +) }
 
     /// Charges a dispatcher's memory to the user among `candidates` who has the most room. If there are no candidates,
     /// nobody is charged.
@@ -36,7 +42,7 @@ struct GroupMemory {
         func rank(_ user: String) -> (Int, Int, String) {
             (hasRoomForPositions(user, limit: limit) ? 0 : 1, users[user]?.messages ?? 0, user)
         }
-        dispatchers[id] = (candidates.min { rank($0) < rank($1) }, Usage())
+        dispatchers[id] = (candidates.min { rank($0) < rank($1) }, .zero)
         update(id, to: usage)
     }
 
@@ -44,16 +50,14 @@ struct GroupMemory {
         guard let (user, before) = dispatchers[id], usage != before else { return }
         dispatchers[id] = (user, usage)
         guard let user else { return }
-        var sum = users[user] ?? Usage()
-        sum.positions += usage.positions - before.positions
-        sum.messages += usage.messages - before.messages
-        users[user] = sum == Usage() ? nil : sum
+        let sum = users[user, default: .zero] - before + usage
+        users[user] = sum == .zero ? nil : sum
     }
 
     @discardableResult
     mutating func remove(_ id: ConsumerID) -> Usage {
-        let usage = dispatchers[id]?.usage ?? Usage()
-        update(id, to: Usage())
+        let usage = dispatchers[id]?.usage ?? .zero
+        update(id, to: .zero)
         dispatchers[id] = nil
         return usage
     }
