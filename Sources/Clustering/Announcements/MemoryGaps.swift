@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Finds missing messages of memory topics, and fetches them from the ring buffers of the nodes that published them.

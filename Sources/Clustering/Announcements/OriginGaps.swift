@@ -1,10 +1,11 @@
+import DequeModule
 import Model
 
 /// The gaps in the memory topic messages that one peer has published. This node fetches the missing messages from the
 /// peer's ring buffers, one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
-    private(set) var queue: ArraySlice<MemoryPartition> = []
+    private(set) var queue = Deque<MemoryPartition>()
     private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0

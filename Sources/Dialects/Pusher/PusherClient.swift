@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 import JSON
 import Model
 
@@ -16,7 +17,7 @@ struct PusherClient {
     private var onlineAtSignIn: [String]?
     /// The webhook events for client events that are still being published, in order. Each is reported once the broker
     /// confirms its publish. The list stays short, because the broker answers in the same iteration of the event loop.
-    private var unanswered: ArraySlice<PusherWebhookEvent> = []
+    private var unanswered = Deque<PusherWebhookEvent>()
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
 

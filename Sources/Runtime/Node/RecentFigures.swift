@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 import Synchronization
 
@@ -18,14 +19,13 @@ package struct RecentFigures: Sendable {
         package let connections: Int
     }
 
-    private var ring: [Sample] = []
-    private var next = 0
+    private var history = Deque<Sample>()
     private var last: (at: MonotonicTime, published: UInt64, delivered: UInt64)?
 
     package init() {}
 
     /// The samples, oldest first.
-    package var samples: [Sample] { Array(ring[next...] + ring[..<next]) }
+    package var samples: [Sample] { Array(history) }
 
     /// Whether it is time for the next sample.
     package func isDue(at now: MonotonicTime) -> Bool { last.map { now - $0.at >= Self.interval } ?? true }
@@ -40,11 +40,7 @@ package struct RecentFigures: Sendable {
         let sample = Sample(
             time: now.wall, published: rate(published, last.published), delivered: rate(delivered, last.delivered),
             connections: connections)
-        if ring.count < Self.capacity {
-            ring.append(sample)
-        } else {
-            ring[next] = sample
-            next = (next + 1) % Self.capacity
-        }
+        if history.count == Self.capacity { history.removeFirst() }
+        history.append(sample)
     }
 }

@@ -1,3 +1,4 @@
+import DequeModule
 import Dispatch
 import Model
 import Synchronization
@@ -14,7 +15,7 @@ final class QueryThreads: Sendable {
         var count = 0
         /// The number of work items that are queued or running.
         var unfinished = 0
-        var work: [@Sendable () -> Void] = []
+        var work = Deque<@Sendable () -> Void>()
     }
 
     private let state = Mutex(State())

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The pings that this node has sent on behalf of other members, oldest first.
@@ -21,7 +22,7 @@ package struct RelayedPings: Sendable {
     /// The maximum number of pings. At the limit, a new ping replaces the oldest.
     package static let maximumCount = 256
 
-    private var pings: [Ping] = []
+    private var pings = Deque<Ping>()
 
     package init() {}
 

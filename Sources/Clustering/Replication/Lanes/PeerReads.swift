@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The requests from a peer that this node answers by reading its log or ring buffers.
@@ -5,7 +6,7 @@ import Model
 /// A pull asks for records that another process wrote, a fetch for messages of a memory topic, and a repair for records
 /// that the peer has lost. At most one read of each kind runs at a time.
 package struct PeerReads {
-    private var pulls: [Pull] = []
+    private var pulls = Deque<Pull>()
     private var fetch: Fetch?
     private var repair: Repair?
     /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.

@@ -1,3 +1,4 @@
+import DequeModule
 import Dialects
 import Model
 import NIOCore
@@ -72,7 +73,7 @@ package struct BodyCache {
     }
 
     /// Oldest first.
-    private var entries: [Entry] = []
+    private var entries = Deque<Entry>()
     private var byteCount = 0
 
     package init() {}

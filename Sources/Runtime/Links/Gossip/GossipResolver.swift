@@ -1,3 +1,4 @@
+import DequeModule
 import Glibc
 import Model
 import Synchronization
@@ -8,7 +9,7 @@ final class GossipResolver: Sendable {
     private static let queueLimit = 64
 
     private struct State {
-        var waiting: [HostPort] = []
+        var waiting = Deque<HostPort>()
         var isClosing = false
     }
 
@@ -48,7 +49,7 @@ final class GossipResolver: Sendable {
         while true {
             wakeup.clear()
             let (hostPort, isClosing) = state.withLock { state in
-                (state.waiting.isEmpty ? nil : state.waiting.removeFirst(), state.isClosing)
+                (state.waiting.popFirst(), state.isClosing)
             }
             if isClosing { return nil }
             if let hostPort { return hostPort }
