@@ -38,7 +38,7 @@ package struct MemoryGaps {
             turn.ledger.raise([HighWatermark(memoryPartition, offset)])
             return false
         }
-        if let record { origins[run.node]!.keep(record, at: offset, of: memoryPartition, limit: settings.earlyBytes) }
+        if let record { origins[run.node]?.keep(record, at: offset, of: memoryPartition, limit: settings.earlyBytes) }
         return true
     }
 
@@ -66,22 +66,23 @@ package struct MemoryGaps {
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
         -> Bool
     {
-        guard let gap = origins[node]?.gaps[memoryPartition] else { return false }
-        let early = origins[node]!.drainEarlyRecords(of: memoryPartition)
+        guard let gap = origins[node]?.gaps[memoryPartition],
+            let early = origins[node]?.drainEarlyRecords(of: memoryPartition)
+        else { return false }
         let held = turn.ledger.highWatermark(of: memoryPartition) ?? 0
         let following = early.drop { $0.message.map { $0.offset <= held } ?? true }
         if let first = following.first?.message?.offset, first - held == 1 {
             _ = turn.ledger.admit(Array(following))
         } else {
             for record in following {
-                origins[node]!.keep(
+                origins[node]?.keep(
                     record, at: record.message?.offset ?? 0, of: memoryPartition, limit: settings.earlyBytes)
             }
         }
         if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-            origins[node]!.remove(memoryPartition)
+            origins[node]?.remove(memoryPartition)
         } else {
-            origins[node]!.rotate()
+            origins[node]?.rotate()
         }
         return true
     }
@@ -91,19 +92,7 @@ package struct MemoryGaps {
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {
-        guard let gapCount = origins[node]?.queue.count, origins[node]!.requestedAt == nil else { return nil }
-        for _ in 0..<gapCount {
-            let memoryPartition = origins[node]!.queue.first!
-            origins[node]!.start(memoryPartition, deadline: turn.now + settings.fetchTimeout)
-            // This node does not know the topic yet, because the record of the topic's creation has not arrived.
-            guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
-                origins[node]!.rotate()
-                continue
-            }
-            origins[node]!.requestedAt = turn.now
-            return (memoryPartition, held)
-        }
-        return nil
+        origins[node]?.startFetch(timeout: settings.fetchTimeout, in: &turn)
     }
 
     /// Call this when the other node has restarted or the connection to it has changed. The answer to the pending fetch
@@ -122,19 +111,19 @@ package struct MemoryGaps {
         guard let queue = origins[node]?.queue else { return 0 }
         var givenUp = 0
         for memoryPartition in queue {
-            let gap = origins[node]!.gaps[memoryPartition]!
+            guard let gap = origins[node]?.gaps[memoryPartition] else { continue }
             if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-                origins[node]!.remove(memoryPartition)
+                origins[node]?.remove(memoryPartition)
             } else if memoryPartition.partition.origin != run || turn.now >= gap.deadline ?? .distantFuture {
                 giveUp(gap, at: memoryPartition, in: &turn)
-                origins[node]!.remove(memoryPartition)
+                origins[node]?.remove(memoryPartition)
                 givenUp += 1
             }
         }
-        if let requestedAt = origins[node]!.requestedAt, turn.now - requestedAt >= settings.stallInterval {
-            origins[node]!.rotate()
+        if let requestedAt = origins[node]?.requestedAt, turn.now - requestedAt >= settings.stallInterval {
+            origins[node]?.rotate()
         }
-        if origins[node]!.isEmpty { origins[node] = nil }
+        if origins[node]?.isEmpty == true { origins[node] = nil }
         return givenUp
     }
 

@@ -28,8 +28,8 @@ struct OriginGaps {
     /// Creates or extends a partition's gap, so that it reaches `highWatermark`. Returns false if a new gap is needed
     /// but there are already `limit` gaps.
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
-        if gaps[memoryPartition] != nil {
-            gaps[memoryPartition]!.highWatermark = max(gaps[memoryPartition]!.highWatermark, highWatermark)
+        if let known = gaps[memoryPartition]?.highWatermark {
+            gaps[memoryPartition]?.highWatermark = max(known, highWatermark)
             return true
         }
         guard gaps.count < limit else { return false }
@@ -44,20 +44,35 @@ struct OriginGaps {
         guard gaps[memoryPartition] != nil, earlyBytes + cost <= limit else { return }
         if let last = gaps[memoryPartition]?.early.last?.message?.offset, last >= offset { return }
         earlyBytes += cost
-        gaps[memoryPartition]!.early.append(record)
+        gaps[memoryPartition]?.early.append(record)
     }
 
     /// Removes and returns the buffered out-of-order records of a partition.
     mutating func drainEarlyRecords(of memoryPartition: MemoryPartition) -> [Record] {
         guard let records = gaps[memoryPartition]?.early, !records.isEmpty else { return [] }
-        gaps[memoryPartition]!.early = []
+        gaps[memoryPartition]?.early = []
         earlyBytes -= records.reduce(0) { $0 + RecordTail.cost(of: $1) }
         return records
     }
 
-    /// Sets the deadline of a gap, unless it is already set.
-    mutating func start(_ memoryPartition: MemoryPartition, deadline: MonotonicTime) {
-        if gaps[memoryPartition]?.deadline == nil { gaps[memoryPartition]?.deadline = deadline }
+    /// Starts to fetch the next partition, and returns it with this node's last offset in it. Returns nil if a fetch is
+    /// running or nothing can be fetched.
+    mutating func startFetch(timeout: Duration, in turn: inout ReplicationTurn) -> (
+        memoryPartition: MemoryPartition, after: UInt64
+    )? {
+        guard requestedAt == nil else { return nil }
+        for _ in 0..<queue.count {
+            let memoryPartition = queue[0]
+            if gaps[memoryPartition]?.deadline == nil { gaps[memoryPartition]?.deadline = turn.now + timeout }
+            // This node does not know the topic yet, because the record of the topic's creation has not arrived.
+            guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
+                rotate()
+                continue
+            }
+            requestedAt = turn.now
+            return (memoryPartition, held)
+        }
+        return nil
     }
 
     /// Extends the deadline of a gap, because a record has arrived.

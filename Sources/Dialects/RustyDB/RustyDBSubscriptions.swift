@@ -39,11 +39,10 @@ struct RustyDBSubscriptions {
     mutating func addCursors(
         _ branch: BranchID, _ cursors: [(topic: TopicName, cursor: Cursor)]
     ) -> Subscription? {
-        guard subscriptions[branch] != nil else { return nil }
-        subscriptions[branch]!.waiting -= 1
-        subscriptions[branch]!.cursors += cursors
-        guard subscriptions[branch]!.waiting == 0 else { return nil }
-        defer { subscriptions[branch]!.cursors = [] }
+        subscriptions[branch]?.waiting -= 1
+        subscriptions[branch]?.cursors += cursors
+        guard subscriptions[branch]?.waiting == 0 else { return nil }
+        defer { subscriptions[branch]?.cursors = [] }
         return subscriptions[branch]
     }
 

@@ -77,7 +77,7 @@ struct SQLatteQueries {
     mutating func applyTranslation(to number: UInt32) throws(Refusal) -> (sql: String, parameters: QueryParameters)? {
         guard let query = queries[number] else { return nil }
         let sql = try SQLatteTranslation.sql(query.translation ?? [])
-        queries[number]!.sql = sql
+        queries[number]?.sql = sql
         return (sql, query.parameters)
     }
 

@@ -174,7 +174,7 @@ struct Recovery {
             }
             try storage.syncDirectory()
         }
-        if holeAfter != nil { for key in log.topics.keys { log.topics[key]!.markTailsLost() } }
+        if holeAfter != nil { for key in log.topics.keys { log.topics[key]?.markTailsLost() } }
         for key in Array(log.topics.keys) where log.registry.ended(key.name) >= key.generation {
             log.dropEnded(key.name)
         }

@@ -122,7 +122,7 @@ package struct FilterTree<Value> {
             guard !children.isEmpty, let level = Self.next(of: filter, at: depth),
                 children[level]?.remove(filter, at: depth + 1) == true
             else { return false }
-            if children[level]!.isEmpty { children[level] = nil }
+            if children[level]?.isEmpty == true { children[level] = nil }
             return true
         }
 

@@ -69,7 +69,7 @@ struct Subscriber {
     mutating func resetTableCursor(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         cursors[topic] = [:]
-        cursors[topic]!.advance(to: cursor)
+        cursors[topic]?.advance(to: cursor)
         return true
     }
 

@@ -181,7 +181,7 @@ extension [String: Offsets] {
             }
         case .replaced(let topic, let offsets):
             self[topic] = [:]
-            self[topic]!.advance(to: offsets)
+            self[topic]?.advance(to: offsets)
         case .removed(let topic, let partitions):
             for partition in partitions { self[topic]?[partition] = nil }
             if self[topic]?.isEmpty == true { self[topic] = nil }

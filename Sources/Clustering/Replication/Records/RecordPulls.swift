@@ -27,9 +27,8 @@ package struct RecordPulls {
 
     /// Notes that a new record of an origin has arrived.
     package mutating func progressed(_ origin: Origin, at now: MonotonicTime) {
-        guard pulls[origin] != nil else { return }
-        pulls[origin]!.lastRecord = now
-        pulls[origin]!.hasBroughtRecords = true
+        pulls[origin]?.lastRecord = now
+        pulls[origin]?.hasBroughtRecords = true
     }
 
     /// Called when the peer `holder` has finished answering a pull (a request for records). If the answer contained new
@@ -45,7 +44,7 @@ package struct RecordPulls {
             pulls[origin] = nil
             return true
         }
-        pulls[origin]!.lastRecord = now + pause + (.zero - timeout)
+        pulls[origin]?.lastRecord = now + pause + (.zero - timeout)
         return false
     }
 

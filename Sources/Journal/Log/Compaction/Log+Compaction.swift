@@ -154,7 +154,7 @@ extension Log {
     }
 
     private mutating func forgetEntries(of number: UInt32, where isDead: (Entry) -> Bool) {
-        for key in Array(topics.keys) { topics[key]!.remove(inSegment: number, where: isDead) }
+        for key in Array(topics.keys) { topics[key]?.remove(inSegment: number, where: isDead) }
     }
 
     /// Whether records of this segment may still be repaired. Such a segment must not be deleted or rewritten.

@@ -63,7 +63,7 @@ extension Log {
             for entry in expired where entry.segment > 0 && !entry.flags.contains(.damaged) {
                 segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
             }
-            topics[key]!.pruneDuplicates()
+            topics[key]?.pruneDuplicates()
             for entry in topics[key]!.dropSuperseded(durable: durableThrough) { markDead(entry) }
         }
         done.forgotten = forgetEpochs(at: now)
@@ -82,7 +82,7 @@ extension Log {
         let ended = candidates.filter { !held.contains($0) }.sorted()
         guard !ended.isEmpty else { return [] }
         let gone = Set(ended)
-        for key in Array(topics.keys) { topics[key]!.forgetPartitions { gone.contains($0.partition.origin) } }
+        for key in Array(topics.keys) { topics[key]?.forgetPartitions { gone.contains($0.partition.origin) } }
         for origin in ended {
             vector.remove(origin)
             epochs.forget(origin)

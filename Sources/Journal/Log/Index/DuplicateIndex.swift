@@ -89,14 +89,14 @@ struct DuplicateIndex: Sendable {
     mutating func markGone(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
-        groups[key]![index].isGone = true
-        let copies = groups[key]!
+        groups[key]?[index].isGone = true
+        let copies = groups[key, default: []]
         let cluster = Self.cluster(around: index, in: copies, window)
         guard copies[cluster].allSatisfy(\.isGone) else { return Self.updates(on: copies[cluster]) }
         for copy in copies[cluster] { several[copy.sequence] = nil }
-        groups[key]!.removeSubrange(cluster)
+        groups[key]?.removeSubrange(cluster)
         groupedCount -= cluster.count
-        if groups[key]!.isEmpty { groups[key] = nil }
+        if groups[key]?.isEmpty == true { groups[key] = nil }
         releaseSpareCapacity()
         return []
     }
@@ -105,8 +105,8 @@ struct DuplicateIndex: Sendable {
     mutating func markRestored(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
-        groups[key]![index].isGone = false
-        let copies = groups[key]!
+        groups[key]?[index].isGone = false
+        let copies = groups[key, default: []]
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 

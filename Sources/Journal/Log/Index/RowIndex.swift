@@ -84,7 +84,7 @@ struct RowIndex: Sendable {
     mutating func renumber(_ numbers: [Int: Int]) {
         for (key, row) in rows {
             if let number = numbers[row.location.partition] {
-                rows[key]!.location.partition = number
+                rows[key]?.location.partition = number
             } else {
                 rows[key] = nil
                 readersBySequence[row.location.sequence] = nil

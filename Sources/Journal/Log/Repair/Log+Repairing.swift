@@ -13,7 +13,7 @@ extension Log {
     package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
-            addFound(record, for: number)
+            repairs.damaged[number]?.addFound(record)
         }
     }
 
@@ -21,18 +21,9 @@ extension Log {
     /// damaged segment may have contained a record, the record is buffered for that segment. Otherwise it is dropped.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
-            if let later = segment(wanting: record, after: number, isOpen: false) { addFound(record, for: later) }
+            guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
+            repairs.damaged[later]?.addFound(record)
         }
-    }
-
-    private mutating func addFound(_ record: Record, for number: UInt32) {
-        let cost = RecordBuffer.cost(of: record)
-        // Limit how much data a peer can make this node buffer. The lost records were stored in the segment's damaged
-        // parts, so the limit is based on the size of those parts.
-        let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
-        guard repairs.damaged[number]!.foundBytes + cost <= room else { return }
-        repairs.damaged[number]!.found.append(record)
-        repairs.damaged[number]!.foundBytes += cost
     }
 
     /// Finds the damaged segment in which a record from a peer belongs. If the topic's index lists the record as
@@ -41,10 +32,8 @@ extension Log {
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
-            number > last
-                && repairs.damaged[number]!.missingRuns.contains {
-                    (!isOpen || $0.state != .settled) && $0.run.holds(record)
-                }
+            guard number > last, let damage = repairs.damaged[number] else { return false }
+            return damage.missingRuns.contains { (!isOpen || $0.state != .settled) && $0.run.holds(record) }
         }
     }
 
@@ -58,12 +47,7 @@ extension Log {
 
     /// Stores the peers' answer for a range of journal positions that this node asked for.
     package mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
-        for number in repairs.damaged.keys.sorted() {
-            for index in repairs.damaged[number]!.missingRuns.indices
-            where repairs.damaged[number]!.missingRuns[index].run == run {
-                repairs.damaged[number]!.missingRuns[index].state = outcome == .settled ? .settled : .unavailable
-            }
-        }
+        for number in Array(repairs.damaged.keys) { repairs.damaged[number]?.resolve(run, outcome) }
         repairs.version += 1
     }
 
@@ -75,7 +59,7 @@ extension Log {
         if let failure { throw failure }
         guard !compaction.isRunning else { return nil }
         let ready = repairs.damaged.keys.sorted().first { number in
-            let damage = repairs.damaged[number]!
+            guard let damage = repairs.damaged[number] else { return false }
             // If only the segment's header is damaged, this node can repair it without help from peers.
             let isHeader = damage.parts.count == 1 && damage.parts[0].range.lowerBound == 0
             return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .wanted }

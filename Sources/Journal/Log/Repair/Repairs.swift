@@ -13,6 +13,24 @@ struct Repairs: Sendable {
         /// The records received from peers, and their total size in bytes.
         var found: [Record] = []
         var foundBytes = 0
+
+        /// Buffers a record from a peer, if there is room.
+        mutating func addFound(_ record: Record) {
+            let cost = RecordBuffer.cost(of: record)
+            // Limit how much data a peer can make this node buffer. The lost records were stored in the segment's
+            // damaged parts, so the limit is based on the size of those parts.
+            let room = parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
+            guard foundBytes + cost <= room else { return }
+            found.append(record)
+            foundBytes += cost
+        }
+
+        /// Stores the peers' answer for a range of journal positions.
+        mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
+            for index in missingRuns.indices where missingRuns[index].run == run {
+                missingRuns[index].state = outcome == .settled ? .settled : .unavailable
+            }
+        }
     }
 
     /// A damaged byte range of a file. The records in it had local sequence numbers between `after` and `before`.

@@ -19,8 +19,9 @@ final class ConnectionCounter: Sendable {
     /// Counts a new connection from an address. Returns the new count for that address.
     func enter(_ address: NetworkAddress) -> Int {
         addresses.withLock { addresses in
-            addresses[address, default: 0] += 1
-            return addresses[address]!
+            let count = addresses[address, default: 0] + 1
+            addresses[address] = count
+            return count
         }
     }
 

@@ -13,26 +13,47 @@ package struct Hub {
 
     /// The connections on a list. `connections` and `forms` have the same indexes.
     package struct List {
-        package fileprivate(set) var connections: ContiguousArray<ConnectionID> = []
-        package fileprivate(set) var forms: ContiguousArray<WireForm.Index> = []
+        package private(set) var connections: ContiguousArray<ConnectionID> = []
+        package private(set) var forms: ContiguousArray<WireForm.Index> = []
         /// The encodings in use, with the number of connections that use each.
-        fileprivate var counts: [(form: WireForm.Index, count: Int)] = []
+        private var counts: [(form: WireForm.Index, count: Int)] = []
         /// Maps the index of a connection to its position in `connections`.
-        fileprivate var memberIndexes: [UInt32: UInt32] = [:]
+        private var memberIndexes: [UInt32: UInt32] = [:]
 
         /// The encodings that are used by the connections on this list.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
         package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }
 
-        fileprivate func position(of connection: ConnectionID) -> Int? {
+        private func position(of connection: ConnectionID) -> Int? {
             guard let memberIndex = memberIndexes[connection.index], connections[Int(memberIndex)] == connection else {
                 return nil
             }
             return Int(memberIndex)
         }
 
-        fileprivate mutating func count(_ form: WireForm.Index, _ change: Int) {
+        fileprivate mutating func append(_ connection: ConnectionID, _ form: WireForm.Index) {
+            guard memberIndexes.updateValue(UInt32(connections.count), forKey: connection.index) == nil else {
+                preconditionFailure("the connection is already on the list")
+            }
+            connections.append(connection)
+            forms.append(form)
+            count(form, 1)
+        }
+
+        fileprivate mutating func remove(_ connection: ConnectionID) {
+            guard let memberIndex = position(of: connection) else { return }
+            memberIndexes[connection.index] = nil
+            count(forms[memberIndex], -1)
+            let last = connections.removeLast()
+            let form = forms.removeLast()
+            guard last != connection else { return }
+            connections[memberIndex] = last
+            forms[memberIndex] = form
+            memberIndexes[last.index] = UInt32(memberIndex)
+        }
+
+        private mutating func count(_ form: WireForm.Index, _ change: Int) {
             guard let index = counts.firstIndex(where: { $0.form == form }) else {
                 return counts.append((form, change))
             }
@@ -48,27 +69,13 @@ package struct Hub {
         let index = Int(list.index)
         while lists.count <= index { lists.append(nil) }
         if lists[index] == nil { lists[index] = List() }
-        let memberIndex = UInt32(lists[index]!.connections.count)
-        guard lists[index]!.memberIndexes.updateValue(memberIndex, forKey: connection.index) == nil else {
-            preconditionFailure("the connection is already on the list")
-        }
-        lists[index]!.connections.append(connection)
-        lists[index]!.forms.append(form)
-        lists[index]!.count(form, 1)
+        lists[index]?.append(connection, form)
     }
 
     /// Removes a connection from a subscriber list, if it is on the list. The list's last connection fills the gap.
     package mutating func leave(_ list: ListID, _ connection: ConnectionID) {
         let index = Int(list.index)
-        guard index < lists.count, let memberIndex = lists[index]?.position(of: connection) else { return }
-        lists[index]!.memberIndexes[connection.index] = nil
-        lists[index]!.count(lists[index]!.forms[memberIndex], -1)
-        let last = lists[index]!.connections.removeLast()
-        let form = lists[index]!.forms.removeLast()
-        guard last != connection else { return }
-        lists[index]!.connections[memberIndex] = last
-        lists[index]!.forms[memberIndex] = form
-        lists[index]!.memberIndexes[last.index] = UInt32(memberIndex)
+        if index < lists.count { lists[index]?.remove(connection) }
     }
 
     /// Removes a list and all its entries.

@@ -118,7 +118,7 @@ package struct LinkSessions: Sendable {
         if let reason = refusal(of: hello) { return Outcome(dropped: reason) }
         let echoesBoot = hello.echo?.boot == identity.boot
         if let index = sessions[node]?.firstIndex(where: { $0.boot == boot }) {
-            sessions[node]![index].peerTicket = hello.ticket
+            sessions[node]?[index].peerTicket = hello.ticket
             return Outcome(confirmed: echoesBoot, answer: !(hello.hasSession && echoesBoot))
         }
         guard echoesBoot, hello.echo?.ticket == ticket(for: hello.sender) else {
@@ -138,7 +138,8 @@ package struct LinkSessions: Sendable {
     /// Marks the session with this peer process as recently active. Call it when valid data arrives.
     package mutating func heard(_ end: LinkEnd) {
         guard let index = sessions[end.node]?.firstIndex(where: { $0.boot == end.boot }) else { return }
-        sessions[end.node]![index].heard = tick()
+        let heard = tick()
+        sessions[end.node]?[index].heard = heard
     }
 
     /// Ends the newest session with a node. Returns the ids of the peer node and process, or nil if there was no

@@ -145,8 +145,9 @@ final class QueryPlan {
             }
             var unique = short
             while !taken.insert(unique).inserted {
-                counts[short, default: 0] += 1
-                unique = "\(short)_\(counts[short]!)"
+                let count = counts[short, default: 0] + 1
+                counts[short] = count
+                unique = "\(short)_\(count)"
             }
             columns.append(QueryColumn(name: unique, taken: keys))
         }

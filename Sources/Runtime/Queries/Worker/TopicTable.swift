@@ -203,7 +203,7 @@ final class TopicTable {
     func index(over column: Int) throws(QueryStop) -> LookupIndex? {
         if let index = indexes[column] { return index }
         lookups[column, default: 0] += 1
-        guard lookups[column]! > 1 else { return nil }
+        guard lookups[column, default: 0] > 1 else { return nil }
         let index = try LookupIndex(self, column: columns[column].column)
         indexes[column] = index
         return index
