@@ -131,7 +131,7 @@ package struct ControlPlane {
         return hasUnknown ? .unknownPeers : .caughtUp
     }
 
-    package mutating func handle(
+    package mutating func apply(
         _ input: Input, at now: MonotonicTime, ledger: any ReplicaLedger, into effects: inout [Effect]
     ) {
         var turn = ReplicationTurn(at: now, ledger: ledger)

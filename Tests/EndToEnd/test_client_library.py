@@ -364,8 +364,8 @@ def test_a_slow_token_function_is_called_only_once(guarded, script):
     program = script([guarded], """
         let count = 0;
         const later = (resolve) => setTimeout(() => resolve(token), 11_000); // longer than the timeout of a request
-        const patient = client({ token: () => ((count += 1), new Promise(later)) });
-        await patient.listTopics();
+        const slow = client({ token: () => ((count += 1), new Promise(later)) });
+        await slow.listTopics();
         say("count", count);
     """, token("ann", roles=["user"]))  # fmt: skip
     assert program.of("count") == [1]

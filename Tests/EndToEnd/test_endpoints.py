@@ -79,7 +79,7 @@ class StreamEndpoint:
 
 
 class SocketEndpoint:
-    """A WebSocket with JSON messages. Each dialect's `receive` returns the next frame, and adds the topic's messages to
+    """A WebSocket with JSON messages. Its `receive` returns the next frame, and adds the topic's messages to
     `heard`."""
 
     def __init__(self, node, path, secret, **options):
@@ -255,8 +255,8 @@ ENDPOINTS = [LiveEndpoint, StreamEndpoint, NewLoomEndpoint, RustyDBEndpoint, Gra
 READING_ENDPOINTS = [SQLatteEndpoint, LensesEndpoint]
 
 
-def test_clients_of_seven_dialects_on_six_nodes_exchange_messages(connect_client):
-    """Six of the clients have their own node. Each message reaches all clients, in the format of their dialect."""
+def test_clients_of_seven_protocols_on_six_nodes_exchange_messages(connect_client):
+    """Six of the clients have their own node. Each message reaches all clients, in the format of their protocol."""
     with Cluster(6) as six:
         connect_client(six[0]).create("chat/1")
         six.await_equal_vectors()

@@ -83,7 +83,7 @@ package final class MQTTConversation: Dialect {
                 decoder.packetLimit = context.mqttPacketLimit
                 try handshake.openConsumer(&turn)
             case (.connecting(let handshake), .consumer(.opened(let consumer))): try accept(handshake, consumer, &turn)
-            default: try session?.receive(reply, for: purpose, number: reference.batch, &turn)
+            default: try session?.complete(purpose, number: reference.batch, with: reply, &turn)
             }
         }
     }
@@ -99,7 +99,7 @@ package final class MQTTConversation: Dialect {
                 session?.close(keepsWill: true, &turn)
                 stage = .ended(lastPacket: encoder.redirection(to: nodes))
             case .consumer(.takenOver): throw MQTTFailure(.sessionTakenOver, "another connection uses this client id")
-            default: try session?.receive(notice, &turn)
+            default: try session?.forward(notice, &turn)
             }
         }
     }
@@ -151,7 +151,7 @@ package final class MQTTConversation: Dialect {
                 if case .subscribe(_, let wanted) = packet { filterCount += wanted.count }
                 if case .unsubscribe(_, let filters) = packet { filterCount += filters.count }
                 if filterCount > earlierFilters, filterCount > Self.filtersAtClose { continue }
-                try receive(packet, &turn)
+                try execute(packet, &turn)
             }
         } catch {
             // The client is gone, so the error cannot be reported. Stop processing its packets.
@@ -170,7 +170,7 @@ package final class MQTTConversation: Dialect {
             try body(&turn)
             var handled = 0
             while decoder.backlog > 0, acceptsPackets, let packet = try decoder.next() {
-                try receive(packet, &turn)
+                try execute(packet, &turn)
                 if case .disconnect = packet { return turn.steps + [.close(code: 1000, reason: "DISCONNECT")] }
                 handled += 1
                 isYielding = handled == Self.packetsPerTurn
@@ -198,7 +198,7 @@ package final class MQTTConversation: Dialect {
         }
     }
 
-    private func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    private func execute(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {
         case .connect(let connect):
             encoder = MQTTEncoder(decoder.version ?? encoder.version, connect.properties)
@@ -215,7 +215,7 @@ package final class MQTTConversation: Dialect {
             let expiry = seconds.map { min(.seconds($0), context.node.mqtt.sessionExpiry) }
             session?.close(expiry: expiry, keepsWill: keepsWill, &turn)
             stage = .ended(lastPacket: nil)
-        default: try session?.receive(packet, &turn)
+        default: try session?.execute(packet, &turn)
         }
     }
 

@@ -40,7 +40,7 @@ struct MQTTSession {
     /// The size of the client's messages that wait to be published, in bytes.
     var heldBytes: Int { publisher.heldBytes }
 
-    mutating func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func execute(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {
         case .connect, .disconnect: preconditionFailure("the conversation must handle these packets")
         case .ping: turn.send(MQTTEncoder.pingResponse)
@@ -59,8 +59,8 @@ struct MQTTSession {
         }
     }
 
-    mutating func receive(
-        _ reply: Reply, for purpose: MQTTTurn.Purpose, number: UInt32?, _ turn: inout MQTTTurn
+    mutating func complete(
+        _ purpose: MQTTTurn.Purpose, number: UInt32?, with reply: Reply, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
         switch (purpose, reply, number) {
         case (.publish, .refused(let refusal), let number?): try publisher.answer(number, refusal: refusal, &turn)
@@ -91,7 +91,7 @@ struct MQTTSession {
         }
     }
 
-    mutating func receive(_ notice: Notice, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func forward(_ notice: Notice, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,

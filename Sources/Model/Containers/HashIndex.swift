@@ -30,7 +30,7 @@ package struct HashIndex: Sendable {
     @usableFromInline package mutating func insert(_ position: Int, hash: UInt32) {
         count += 1
         if count * 5 > buckets.count * 4 { resize(to: buckets.count * 2) }
-        place(Bucket(hash: hash, position: UInt32(position)))
+        store(Bucket(hash: hash, position: UInt32(position)))
     }
 
     /// Updates the position of an element that has moved.
@@ -68,7 +68,7 @@ package struct HashIndex: Sendable {
         return nil
     }
 
-    private mutating func place(_ bucket: Bucket) {
+    private mutating func store(_ bucket: Bucket) {
         var index = wrapped(Int(bucket.hash))
         while !buckets[index].isEmpty { index = wrapped(index + 1) }
         buckets[index] = bucket
@@ -77,6 +77,6 @@ package struct HashIndex: Sendable {
     private mutating func resize(to size: Int) {
         let old = buckets
         buckets = [Bucket](repeating: Bucket(), count: size)
-        for bucket in old where !bucket.isEmpty { place(bucket) }
+        for bucket in old where !bucket.isEmpty { store(bucket) }
     }
 }

@@ -185,7 +185,7 @@ package struct Machine {
         case .opened(let token):
             isOpen = true
             if let token { authenticate(token) }
-        case .received(let text): receive(text)
+        case .received(let text): dispatch(text)
         case .closed(let code, let reason): closed(code, reason)
         }
     }
@@ -253,7 +253,7 @@ package struct Machine {
 
     // MARK: Frames
 
-    private mutating func receive(_ text: [UInt8]) {
+    private mutating func dispatch(_ text: [UInt8]) {
         // Allow more nesting than a message may have, because a history page nests each message a few levels deeper.
         guard let frame = try? JSONView(parsing: text, depthLimit: 128), let type = frame["type"]?.string else {
             return closed(1006, "the node sent an invalid frame")
@@ -264,8 +264,8 @@ package struct Machine {
         case "session":
             session = frame["data"]
             startSession()
-        case "response": receiveResponse(frame)
-        case "event": receiveEvent(frame)
+        case "response": deliverResponse(frame)
+        case "event": deliverEvent(frame)
         case "cursor": subscriptions.receivedCursor(frame, &context)
         case "gap": subscriptions.receivedGap(frame, &context)
         case "unsubscribed": subscriptions.receivedUnsubscribed(frame, &context)
@@ -274,13 +274,13 @@ package struct Machine {
         case "request": subscriptions.receivedRequest(frame, &context)
         case "pong": if let ping = context.outbox.removeOldestPing() { deliverResult(ping, .success(nil)) }
         case "drain": requestedDelay = frame["data"]?["retryAfterMs"]?.integer.map { .milliseconds($0) }
-        case "auth": receiveExpiryWarning(frame)
+        case "auth": reportExpiry(frame)
         case "error": context.reportError(RoostError(frame))
         default: break  // a frame type from a newer protocol version
         }
     }
 
-    private mutating func receiveResponse(_ frame: JSONView) {
+    private mutating func deliverResponse(_ frame: JSONView) {
         let id = frame["id"]?.string
         let outcome: Result<JSONView?, RoostError> =
             frame["ok"]?.bool == true ? .success(frame["data"]) : .failure(RoostError(frame))
@@ -292,7 +292,7 @@ package struct Machine {
         }
     }
 
-    private mutating func receiveEvent(_ frame: JSONView) {
+    private mutating func deliverEvent(_ frame: JSONView) {
         if let event = Event(frame, connection: context.connectionNumber) {
             return subscriptions.received(event, &context)
         }
@@ -302,7 +302,7 @@ package struct Machine {
         context.addEffect(.reply(call, JSONValue(frame)))
     }
 
-    private mutating func receiveExpiryWarning(_ frame: JSONView) {
+    private mutating func reportExpiry(_ frame: JSONView) {
         if let end = frame["data"]?["expires_at"]?.string.flatMap({ Date(roost: $0) }) {
             context.addEffect(.emit(.expiring(end)))
         }

@@ -93,7 +93,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     /// Does one step of the postponed work. Call ``endTurn()`` next.
-    func takeTurn() {
+    func runTurn() {
         switch input.nextStep(on: status) {
         case .submitRequests:
             runNextPostponed(mayPostpone: true)

@@ -85,7 +85,7 @@ final class PostponedRequests: ScheduledInput {
     }
 
     /// Submits the requests, unless the session has ended.
-    func takeTurn() {
+    func runTurn() {
         let due = exchange(&requests, with: [])
         guard !loop.isStopping, loop.sessions.owner(of: connection) != nil else { return }
         loop.submit(due, arrival: arrival) { rest, _ in

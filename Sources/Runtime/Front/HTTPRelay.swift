@@ -88,7 +88,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         guard setOptions(isHTTP: true, context) else { return }
         let settings = front.confined?.settings ?? FrontSettings()
         let stream = HTTPStream(
-            parent: context.channel, carrier: self, isSecure: isSecure, budget: settings.requestBudget,
+            parent: context.channel, transport: self, isSecure: isSecure, budget: settings.requestBudget,
             halfClosedLimit: settings.halfClosedLimit)
         self.stream = stream
         let holder = PermitHolder()
@@ -418,7 +418,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 }
 
 extension HTTPRelay: ScheduledInput {
-    func takeTurn() {
+    func runTurn() {
         isScheduled = false
         step()
         resumeReading()
@@ -427,7 +427,7 @@ extension HTTPRelay: ScheduledInput {
     func endTurn() { if isInputClosed, !isScheduled { stopAcceptingRequests() } }
 }
 
-extension HTTPRelay: HTTPStreamCarrier {
+extension HTTPRelay: HTTPStreamTransport {
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.ioOnClosedChannel) ?? () }
         // If a body turns out to be invalid after its request was answered, the HTTP side writes a second response.

@@ -3,7 +3,7 @@ import NIOHTTPTypes
 import Synchronization
 
 /// Connects an ``HTTPStream`` to the real connection. All methods are called on the event loop.
-protocol HTTPStreamCarrier: AnyObject {
+protocol HTTPStreamTransport: AnyObject {
     /// Writes bytes of a response to the connection.
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?)
     func streamFlushes()
@@ -32,7 +32,7 @@ final class HTTPStream: Channel, ChannelCore {
     /// The rate limit for requests; nil means no limit.
     let budget: RequestBudget?
     private let closing: EventLoopPromise<Void>
-    private let carrier: NIOLoopBoundBox<(any HTTPStreamCarrier)?>
+    private let transport: NIOLoopBoundBox<(any HTTPStreamTransport)?>
     private let isOpen = Atomic(false)
     /// The command whose replies are being streamed in the current response, if any.
     private let call = Mutex<StreamedCall?>(nil)
@@ -45,7 +45,7 @@ final class HTTPStream: Channel, ChannelCore {
 
     /// Creates an inactive stream; ``activate()`` opens it. Must be called on the event loop of `parent`.
     init(
-        parent: any Channel, carrier: any HTTPStreamCarrier, isSecure: Bool, budget: RequestBudget?,
+        parent: any Channel, transport: any HTTPStreamTransport, isSecure: Bool, budget: RequestBudget?,
         halfClosedLimit: Duration
     ) {
         self.halfClosedLimit = halfClosedLimit
@@ -56,7 +56,7 @@ final class HTTPStream: Channel, ChannelCore {
         localAddress = parent.localAddress
         remoteAddress = parent.remoteAddress
         closing = parent.eventLoop.makePromise()
-        self.carrier = NIOLoopBoundBox(carrier, eventLoop: parent.eventLoop)
+        self.transport = NIOLoopBoundBox(transport, eventLoop: parent.eventLoop)
         storedPipeline.withLock { $0 = ChannelPipeline(channel: self) }
     }
 
@@ -134,8 +134,8 @@ final class HTTPStream: Channel, ChannelCore {
 
     /// Closes the stream and releases its handlers. The connection stays open.
     func end() {
-        guard carrier.value != nil else { return }
-        carrier.value = nil
+        guard transport.value != nil else { return }
+        transport.value = nil
         if isOpen.exchange(false, ordering: .relaxed) {
             pipeline.fireChannelInactive()
             pipeline.fireChannelUnregistered()
@@ -151,20 +151,20 @@ final class HTTPStream: Channel, ChannelCore {
     // MARK: From the HTTP side
 
     func write0(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
-        guard let carrier = carrier.value else { return failClosed(promise) }
-        carrier.streamWrites(data, promise: promise)
+        guard let transport = transport.value else { return failClosed(promise) }
+        transport.streamWrites(data, promise: promise)
     }
 
-    func flush0() { carrier.value?.streamFlushes() }
+    func flush0() { transport.value?.streamFlushes() }
 
-    func read0() { carrier.value?.streamWantsToRead() }
+    func read0() { transport.value?.streamWantsToRead() }
 
     func close0(error: any Error, mode: CloseMode, promise: EventLoopPromise<Void>?) {
-        guard let carrier = carrier.value else { return failClosed(promise) }
-        carrier.streamCloses(mode, promise: promise)
+        guard let transport = transport.value else { return failClosed(promise) }
+        transport.streamCloses(mode, promise: promise)
     }
 
-    fileprivate func endedResponse() { carrier.value?.streamEndedResponse() }
+    fileprivate func endedResponse() { transport.value?.streamEndedResponse() }
 
     private func failClosed(_ promise: EventLoopPromise<Void>?) { promise?.fail(ChannelError.ioOnClosedChannel) }
 

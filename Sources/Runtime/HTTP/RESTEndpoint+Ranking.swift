@@ -65,7 +65,7 @@ extension RESTEndpoint {
 
 /// Limits how many `top-topics` requests run at once. The limit is needed because a request that sorts by message rate
 /// keeps data about every topic in memory.
-final class RankingSlots: Sendable {
+final class RankingLimit: Sendable {
     private static let limit = 8
     private let used = Atomic(0)
 

@@ -19,7 +19,7 @@ struct RESTEndpoint: Sendable {
     let gate: FrontGate
     let drain: OperatorDrain
     let collectors: StatusCollectors
-    let rankings = RankingSlots()
+    let rankings = RankingLimit()
 
     /// Adds the routes under `/api/v1`.
     func addRoutes(to router: Router<RoostContext>) {

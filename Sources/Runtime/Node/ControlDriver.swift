@@ -116,8 +116,8 @@ package final class ControlDriver: Sendable {
             self.logger = logger
         }
 
-        func handle(_ inputs: [ControlPlane.Input], at now: MonotonicTime) {
-            for input in inputs { plane.handle(input, at: now, ledger: ledger, into: &effects) }
+        func apply(_ inputs: [ControlPlane.Input], at now: MonotonicTime) {
+            for input in inputs { plane.apply(input, at: now, ledger: ledger, into: &effects) }
         }
 
         func drainEffects() -> [ControlPlane.Effect] {
@@ -273,11 +273,11 @@ package final class ControlDriver: Sendable {
                 inbox.lastRun = now
                 return inbox.drain()
             }
-            core.handle(Self.merged(inputs), at: now)
+            core.apply(Self.merged(inputs), at: now)
         }
         var deadline = core.plane.nextDeadline(after: now)
         if deadline <= now {
-            core.handle([.tick], at: now)
+            core.apply([.tick], at: now)
             deadline = core.plane.nextDeadline(after: now)
         }
         perform()

@@ -116,7 +116,7 @@ package final class Engine: Sendable {
                     logger.warning(
                         "refused a node that wants to join: \(reason.remedy)", metadata: ["address": "\(hostPort)"])
                 }
-                membership.receive(events)
+                membership.apply(events)
             }
         } catch {
             bus.close()

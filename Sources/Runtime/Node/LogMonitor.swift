@@ -70,7 +70,7 @@ final class LogMonitor: LogObserver {
                     "a part of the log is damaged: the node does not serve it, and requests its records from peers",
                     metadata: ["location": "\(hole)"])
             }
-            control?.post(.damaged(found.wanted))
+            control?.post(.damaged(found.missing))
         case .repaired(let repaired):
             logger.notice(
                 "repaired a damaged segment with records from peers",

@@ -54,7 +54,7 @@ final class MembershipDriver: Sendable {
     }
 
     /// Handles the events of the gossip socket.
-    func receive(_ events: [GossipEvent]) {
+    func apply(_ events: [GossipEvent]) {
         guard !isControlPlaneStuck else { return }
         update { membership, now, effects in
             for event in events {

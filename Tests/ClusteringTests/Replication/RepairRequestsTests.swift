@@ -49,7 +49,7 @@ struct RepairRequestsTests {
             _ = requests.next(for: holder, at: .zero)
             requests.answered(run(1...3), by: holder)
         }
-        #expect(settle() == [.settled] && requests.isEmpty)
+        #expect(settle() == [.answered] && requests.isEmpty)
     }
 
     @Test("are reported once as unavailable while a peer that may have the records is unreachable")

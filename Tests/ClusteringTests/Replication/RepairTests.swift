@@ -59,7 +59,7 @@ struct RepairTests {
         bench.left.act { $0.chunk(chunk, for: purpose, in: &$1) }
         bench.settle()
         #expect(bench.right.recovered.map(\.position) == [2])
-        #expect(bench.right.resolved.map(\.run) == [lost] && bench.right.resolved.map(\.outcome) == [.settled])
+        #expect(bench.right.resolved.map(\.run) == [lost] && bench.right.resolved.map(\.outcome) == [.answered])
         #expect(bench.right.ledger.vector == held && bench.right.replication.repairRequestCount == 0)
     }
 
@@ -92,6 +92,6 @@ struct RepairTests {
         end.write { $0.introduce(name: "alone", at: $1, into: &$2) }
         let lost = AbsentRange(origin: end.ledger.origin, slot: .system, from: 1, to: 1)
         end.act { $0.repair([lost], in: &$1) }
-        #expect(end.resolved.map(\.outcome) == [.settled])
+        #expect(end.resolved.map(\.outcome) == [.answered])
     }
 }

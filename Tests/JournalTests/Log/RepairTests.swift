@@ -25,7 +25,7 @@ struct RepairTests {
     /// Answers the requests for missing records from an undamaged copy of the log.
     private func answer(_ found: FoundDamage, from healthy: [String: [UInt8]], to log: inout Log) throws {
         var holder = try Log.open(MemoryStorage(healthy), settings: .small).log
-        for run in found.wanted {
+        for run in found.missing {
             var from: UInt64 = 0
             while true {
                 let chunk = try holder.scan(JournalRead(run, from: from, byteLimit: 200))
@@ -34,7 +34,7 @@ struct RepairTests {
                 if chunk.isAtEnd { break }
                 from = chunk.next
             }
-            log.resolve(run, .settled)
+            log.resolve(run, .answered)
         }
         while try log.writeRepairs() != nil {}
     }
@@ -63,7 +63,7 @@ struct RepairTests {
             damaged.flip(bit: position % 8, ofByte: position, in: file)
             let found = try scrubbed(&log)
             #expect(found.holes.map(\.file) == [file], "byte \(position)")
-            #expect(log.pendingRepairs == found.wanted.count)
+            #expect(log.pendingRepairs == found.missing.count)
             try answer(found, from: healthy, to: &log)
             #expect(log.pendingRepairs == 0)
             #expect(shown(try log.history()) == whole, "byte \(position)")
@@ -128,7 +128,7 @@ struct RepairTests {
         #expect(throws: NoPage.self) { try log.history() }
         #expect(throws: NoPage.self) { try log.follow() }
         let found = try log.examineSuspects()
-        #expect(found.holes.count == 1 && !found.wanted.isEmpty)
+        #expect(found.holes.count == 1 && !found.missing.isEmpty)
         #expect(throws: NoPage.self) { try log.follow() }
         #expect(try log.follow(after: 35).sequences == [36, 37, 38, 39, 40, 41])
         for waits in [false, true] {
@@ -138,7 +138,7 @@ struct RepairTests {
             #expect(try log.read(row, at: .at(2_000))?.messages.isEmpty == (waits ? nil : true))
         }
         let before = log.repairVersion
-        for run in found.wanted { log.resolve(run, .unavailable) }
+        for run in found.missing { log.resolve(run, .unavailable) }
         #expect(log.repairVersion != before)
         let page = try log.follow()
         #expect(page.messages.count + page.gaps.count == 40)
@@ -161,9 +161,9 @@ struct RepairTests {
         #expect(chunk.isHeldUp && !chunk.isAtEnd)
         let isReported = chunk.items.contains { if case .absent = $0 { true } else { false } }
         #expect(!isReported)
-        for run in found.wanted { log.resolve(run, .unavailable) }
+        for run in found.missing { log.resolve(run, .unavailable) }
         #expect(try log.scan(scan).isHeldUp)
-        for run in found.wanted { log.resolve(run, .settled) }
+        for run in found.missing { log.resolve(run, .answered) }
         #expect(try log.scan(scan).isAtEnd)
     }
 
@@ -177,14 +177,14 @@ struct RepairTests {
         log = try Log.open(storage, settings: .small).log
         let found = try log.enableRepairs()
         var half = FoundDamage()
-        half.wanted = found.wanted.filter { $0.origin == .second }
-        for run in found.wanted where run.origin != .second { log.resolve(run, .unavailable) }
+        half.missing = found.missing.filter { $0.origin == .second }
+        for run in found.missing where run.origin != .second { log.resolve(run, .unavailable) }
         try answer(half, from: healthy, to: &log)
         #expect(log.repairCounters.recordsRepaired > 0)
         #expect(try log.history().messages.count < whole.count)
         var reopened = try Log.open(storage, settings: .small).log
         let rest = try reopened.enableRepairs()
-        #expect(!rest.wanted.isEmpty)
+        #expect(!rest.missing.isEmpty)
         try answer(rest, from: healthy, to: &reopened)
         let last = shown(try reopened.history())
         #expect(Set(last).symmetricDifference(whole).sorted() == [])
@@ -200,7 +200,7 @@ struct RepairTests {
         let kept = segments[1]
         _ = try log.compact(at: .at(2_000))
         #expect(segments.contains(kept))
-        for run in found.wanted { log.resolve(run, .settled) }
+        for run in found.missing { log.resolve(run, .answered) }
         _ = try log.compact(at: .at(2_000))
         #expect(!segments.contains(kept))
     }

@@ -130,7 +130,9 @@ package final class VirtualDisk {
     }
 
     private func compacting(_ body: (inout Log) throws(StorageError) -> Void) {
-        do { try body(&log) } catch StorageError.full {} catch { preconditionFailure("keeping house failed: \(error)") }
+        do { try body(&log) } catch StorageError.full {} catch {
+            preconditionFailure("log maintenance failed: \(error)")
+        }
         examine()
         writeRepairs()
         reportDurable()

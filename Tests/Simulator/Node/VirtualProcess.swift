@@ -91,7 +91,7 @@ package final class VirtualProcess {
         }
         disk.onDamage = { [unowned self] found in
             world.logEvent("damage", node: node.index, UInt64(found.holes.count))
-            post(.damaged(found.wanted))
+            post(.damaged(found.missing))
         }
         ledger.sequence { [name = "node-\(node.index)"] sequencer, wall, batch in
             sequencer.introduce(name: name, at: wall, into: &batch)
@@ -166,7 +166,7 @@ package final class VirtualProcess {
         while !inbox.isEmpty {
             let inputs = inbox
             inbox = []
-            for input in inputs { plane.handle(input, at: world.now, ledger: ledger, into: &effects) }
+            for input in inputs { plane.apply(input, at: world.now, ledger: ledger, into: &effects) }
             for effect in effects { perform(effect) }
             effects.removeAll()
         }

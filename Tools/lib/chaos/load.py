@@ -15,7 +15,7 @@ from chaos.publisher import Publisher
 from chaos.record import Recorder
 from chaos.subscriber import Subscriber
 from chaos.topics import TopicClient
-from chaos.wanderer import World
+from chaos.roaming import World
 
 
 async def run(configuration):

@@ -13,7 +13,7 @@ from chaos.connection import GONE, connected
 ANSWER_LIMIT = 8
 MOVE_PAUSE = 0.05
 # How long a client with `roams` stays connected to a node, in seconds.
-STAY = (10, 40)
+CONNECTED_SECONDS = (10, 40)
 # Errors after which it is unknown whether the message was stored.
 UNKNOWN = ("NOT_REPLICATED", "INTERNAL_ERROR")
 
@@ -113,7 +113,7 @@ class Publisher:
         await socket.send(json.dumps({"id": number, "method": "publish", "attributes": attributes}))
 
     async def _receive(self, socket, node):
-        leave = time.monotonic() + self.random.uniform(*STAY) if self.roams else math.inf
+        leave = time.monotonic() + self.random.uniform(*CONNECTED_SECONDS) if self.roams else math.inf
         while self.open or not self.is_done:
             if time.monotonic() > leave and not self.stop.is_set():
                 raise Move("it roams")

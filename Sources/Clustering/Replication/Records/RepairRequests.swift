@@ -83,7 +83,7 @@ package struct RepairRequests {
         for var request in requests {
             let isOpen = holders.map { request.isOpen(for: $0) } ?? !request.pieces.isEmpty
             guard isOpen else {
-                outcomes.append((request.run, .settled))
+                outcomes.append((request.run, .answered))
                 continue
             }
             if !request.isUnavailable, now - request.since >= timeout, !request.isOpen(for: reachable) {

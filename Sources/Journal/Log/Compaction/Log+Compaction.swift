@@ -161,7 +161,7 @@ extension Log {
     private func isInRepair(_ number: UInt32) -> Bool {
         guard repairs.isEnabled else { return false }
         return repairs.suspects.contains(number)
-            || repairs.damaged[number]?.missingRuns.contains { $0.state != .settled } ?? false
+            || repairs.damaged[number]?.missingRuns.contains { $0.state != .answered } ?? false
     }
 
     /// Whether a segment is worth rewriting, because enough of its bytes belong to records that are no longer retained.

@@ -34,7 +34,7 @@ extension Log {
 
     /// How many ranges of missing records may still be repaired.
     package var pendingRepairs: Int {
-        repairs.damaged.values.reduce(0) { $0 + $1.missingRuns.count { $0.state != .settled } }
+        repairs.damaged.values.reduce(0) { $0 + $1.missingRuns.count { $0.state != .answered } }
     }
 
     /// Marks a segment for examination because a read found corrupt data in it.
@@ -107,7 +107,7 @@ extension Log {
         let news = parts.filter { part in known.map { !$0.parts.contains(part) } ?? true }
         repairs.counters.partsFound += UInt64(news.count)
         found.holes += news.map { LogHole(file: name, from: $0.range.lowerBound, to: $0.range.upperBound) }
-        found.wanted += missingRuns.map(\.run)
+        found.missing += missingRuns.map(\.run)
         segments[number].holes = parts.map(\.range)
         repairs.damaged[number] = Repairs.Damage(parts: parts, missingRuns: missingRuns)
         repairs.version += 1

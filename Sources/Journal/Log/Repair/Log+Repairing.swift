@@ -33,7 +33,7 @@ extension Log {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
             guard number > last, let damage = repairs.damaged[number] else { return false }
-            return damage.missingRuns.contains { (!isOpen || $0.state != .settled) && $0.run.holds(record) }
+            return damage.missingRuns.contains { (!isOpen || $0.state != .answered) && $0.run.holds(record) }
         }
     }
 
@@ -62,7 +62,7 @@ extension Log {
             guard let damage = repairs.damaged[number] else { return false }
             // If only the segment's header is damaged, this node can repair it without help from peers.
             let isHeader = damage.parts.count == 1 && damage.parts[0].range.lowerBound == 0
-            return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .wanted }
+            return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .requested }
         }
         guard let number = ready else { return nil }
         // Wake the waiting reads. They now find either the repaired records or a permanent gap.

@@ -28,7 +28,7 @@ struct Repairs: Sendable {
         /// Stores the peers' answer for a range of journal positions.
         mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
             for index in missingRuns.indices where missingRuns[index].run == run {
-                missingRuns[index].state = outcome == .settled ? .settled : .unavailable
+                missingRuns[index].state = outcome == .answered ? .answered : .unavailable
             }
         }
     }
@@ -47,16 +47,16 @@ struct Repairs: Sendable {
         /// The damaged byte ranges that may have contained these records, as indices into the segment's
         /// ``Damage/parts``.
         let parts: ClosedRange<Int>
-        var state = State.wanted
+        var state = State.requested
     }
 
     enum State: Sendable {
         /// The records are being requested from peers.
-        case wanted
+        case requested
         /// No reachable member has the records, but an unreachable one may.
         case unavailable
         /// All members have answered. Nothing more will come.
-        case settled
+        case answered
     }
 
     /// The known damage in each segment, keyed by segment number.
@@ -73,7 +73,7 @@ struct Repairs: Sendable {
     var isPending: Bool {
         isEnabled
             && (!suspects.isEmpty
-                || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .wanted } })
+                || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .requested } })
     }
 
     /// Checks whether a pending repair may still restore a record at the journal positions `from...to`. While that is
@@ -87,7 +87,7 @@ struct Repairs: Sendable {
             damage.missingRuns.filter { missing in
                 // Even after all peers have answered, the repair is pending until the received records are written to
                 // the segment.
-                (missing.state != .settled || !damage.found.isEmpty) && missing.run.origin == origin
+                (missing.state != .answered || !damage.found.isEmpty) && missing.run.origin == origin
                     && missing.run.slot == slot && missing.run.from <= to && missing.run.to >= from
             }
             .map { damage.parts[$0.parts.lowerBound].after + 1 }.min()
@@ -118,9 +118,9 @@ package struct FoundDamage: Sendable {
     package var holes: [LogHole] = []
     /// The journal positions of the records that may have been in the damaged parts. These records must be requested
     /// from peers.
-    package var wanted: [AbsentRange] = []
+    package var missing: [AbsentRange] = []
 
     package init() {}
 
-    package var isEmpty: Bool { holes.isEmpty && wanted.isEmpty }
+    package var isEmpty: Bool { holes.isEmpty && missing.isEmpty }
 }

@@ -7,7 +7,7 @@ protocol ScheduledInput: AnyObject {
     var usage: RecentUsage { get set }
 
     /// Does one step of the postponed work.
-    func takeTurn()
+    func runTurn()
 
     /// Called after each turn, when ``usage`` includes that turn.
     func endTurn()
@@ -72,7 +72,7 @@ final class InputScheduler {
         immediateTime += time
     }
 
-    /// Calls ``ScheduledInput/takeTurn()`` once, when it is the connection's turn.
+    /// Calls ``ScheduledInput/runTurn()`` once, when it is the connection's turn.
     func enqueue(_ connection: any ScheduledInput, waitingBytes: Int) {
         queue.append(connection, cost: connection.usage.time(at: now) + Self.costPerByte * waitingBytes)
         scheduleRound()
@@ -88,7 +88,7 @@ final class InputScheduler {
         var start = now
         let end = start + Self.roundLimit
         while start < end, let connection = queue.next() {
-            connection.takeTurn()
+            connection.runTurn()
             let finish = now
             queue.count(finish - start)
             connection.usage.add(finish - start, at: finish)

@@ -23,7 +23,7 @@ final class BusReceiver {
         while port.wait(until: bus.stop.descriptor) {
             forgetEnded()
             port.receive(wants: wants) { frame, connection in
-                receive(frame, over: connection)
+                dispatch(frame, over: connection)
                 if events.count >= bus.settings.batchFrames { flushBatch() }
             }
             for _ in 0..<port.drainUnprovenCount() { counters.drop(.unproven) }
@@ -48,11 +48,11 @@ final class BusReceiver {
         return false
     }
 
-    private func receive(_ bytes: UnsafeRawBufferPointer, over connection: BusConnection) {
+    private func dispatch(_ bytes: UnsafeRawBufferPointer, over connection: BusConnection) {
         switch SealedHeader.read(bytes) {
         case .failure(let reason): counters.drop(reason)
-        case .success(let header) where header.kind == .hello: receiveHello(bytes, header, over: connection)
-        case .success(let header): receiveFrame(bytes, header, over: connection)
+        case .success(let header) where header.kind == .hello: openHello(bytes, header, over: connection)
+        case .success(let header): openFrame(bytes, header, over: connection)
         }
     }
 
@@ -62,7 +62,7 @@ final class BusReceiver {
         hasUnknownBoot = hasUnknownBoot || !isOurs
     }
 
-    private func receiveFrame(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, over connection: BusConnection) {
+    private func openFrame(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, over connection: BusConnection) {
         guard let opener = openers[header.boot] else { return dropUnknown(header.boot) }
         switch opener.open(bytes, header: header) {
         case .failure(let reason): counters.drop(reason)
@@ -74,7 +74,7 @@ final class BusReceiver {
         }
     }
 
-    private func receiveHello(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, over connection: BusConnection) {
+    private func openHello(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, over connection: BusConnection) {
         if header.boot == bus.identity.boot { return counters.drop(.reflected) }
         switch hellos.open(bytes, header: header) {
         case .failure(let reason): counters.drop(reason)

@@ -71,7 +71,7 @@ final class GossipLoop {
             for command in commands { execute(command, at: now) }
             for _ in 0..<Self.turn {
                 guard let (count, source) = buffer.withUnsafeMutableBytes({ socket.receive(into: $0) }) else { break }
-                receive(count, from: source, at: now)
+                dispatch(byteCount: count, from: source, at: now)
             }
             report()
             poll(&descriptors, nfds_t(descriptors.count), -1)
@@ -127,19 +127,19 @@ final class GossipLoop {
         counters[.hellosSent] += 1
     }
 
-    private func receive(_ count: Int, from source: GossipAddress, at now: MonotonicTime) {
+    private func dispatch(byteCount count: Int, from source: GossipAddress, at now: MonotonicTime) {
         buffer.withUnsafeBytes { whole in
             let bytes = UnsafeRawBufferPointer(rebasing: whole[..<count])
             switch SealedHeader.read(bytes) {
             case .failure(let reason): counters.drop(reason)
             case .success(let header) where header.boot == core.identity.boot: counters.drop(.reflected)
-            case .success(let header) where header.kind == .hello: receiveHello(bytes, header, from: source, at: now)
-            case .success(let header): receivePacket(bytes, header, from: source)
+            case .success(let header) where header.kind == .hello: openHello(bytes, header, from: source, at: now)
+            case .success(let header): openPacket(bytes, header, from: source)
             }
         }
     }
 
-    private func receiveHello(
+    private func openHello(
         _ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, from source: GossipAddress, at now: MonotonicTime
     ) {
         switch helloOpener.open(bytes, header: header) {
@@ -169,7 +169,7 @@ final class GossipLoop {
         send(sessions.answer(to: hello, firstCounter: first), to: source)
     }
 
-    private func receivePacket(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, from source: GossipAddress) {
+    private func openPacket(_ bytes: UnsafeRawBufferPointer, _ header: SealedHeader, from source: GossipAddress) {
         guard let peer = peers[header.boot] else { return counters.drop(.staleBoot) }
         switch peer.opener.open(bytes, header: header) {
         case .failure(let reason): counters.drop(reason)

@@ -55,14 +55,14 @@ struct DeliveryLedger {
     /// belongs to an earlier message that is in flight.
     func next(_ stream: Int) -> UInt32? {
         let number = published[stream]
-        return open[slot(stream, number)].remaining == 0 ? number : nil
+        return open[ringIndex(stream, number)].remaining == 0 ? number : nil
     }
 
     /// Records that a stream's next message is published.
     /// - Parameter since: the time from which the message's latency is measured, in nanoseconds.
     mutating func publishes(_ stream: Int, since: UInt64) {
         let receivers = plan.subscribers(of: plan.streams[stream].topic)
-        open[slot(stream, published[stream])] = (Int32(receivers), since)
+        open[ringIndex(stream, published[stream])] = (Int32(receivers), since)
         published[stream] += 1
         if receivers > 0 { inFlight += 1 }
     }
@@ -83,10 +83,10 @@ struct DeliveryLedger {
             return
         }
         deliveries += 1
-        let slot = slot(found.stream, found.number)
-        latency.record(now &- min(now, open[slot].since))
-        open[slot].remaining -= 1
-        if open[slot].remaining == 0 { inFlight -= 1 }
+        let index = ringIndex(found.stream, found.number)
+        latency.record(now &- min(now, open[index].since))
+        open[index].remaining -= 1
+        if open[index].remaining == 0 { inFlight -= 1 }
     }
 
     /// Handles a message that arrived out of sequence: early, late or as a duplicate. Returns false for a duplicate.
@@ -130,7 +130,7 @@ struct DeliveryLedger {
         plan.streamsPerTopic == 1 ? subscriber : subscriber * plan.streamsPerTopic + stream % plan.streamsPerTopic
     }
 
-    private func slot(_ stream: Int, _ number: UInt32) -> Int {
+    private func ringIndex(_ stream: Int, _ number: UInt32) -> Int {
         stream << ringBits | Int(number) & (1 << ringBits - 1)
     }
 }

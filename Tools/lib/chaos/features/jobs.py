@@ -8,7 +8,7 @@ from chaos.checker import Violation, acknowledged, some
 from chaos.features.feature import Feature
 from chaos.publisher import Publisher
 from chaos.reader import Reader
-from chaos.wanderer import Wanderer
+from chaos.roaming import RoamingClient
 
 TOPIC, GROUP = "chaos/jobs", "workers"
 LETTERS = f"$dead/{TOPIC}"
@@ -78,7 +78,7 @@ class Jobs(Feature):
         yield f"{len(given):,} jobs; given out again {extra:,} times, {after:,} of them after they were done"
 
 
-class Worker(Wanderer):
+class Worker(RoamingClient):
     """A member of the group that acknowledges jobs immediately. As an exception, the first member holds one job for a
     long time."""
 

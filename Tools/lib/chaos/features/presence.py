@@ -5,7 +5,7 @@ import asyncio
 from chaos.checker import Violation, some
 from chaos.connection import GONE, session
 from chaos.features.feature import Feature
-from chaos.wanderer import Wanderer
+from chaos.roaming import RoamingClient
 
 ROOMS = ("rooms/1", "rooms/2")
 MEMBERS = 6
@@ -43,7 +43,7 @@ class Presence(Feature):
         yield f"{changes:,} joins and leaves of {MEMBERS} members"
 
 
-class Member(Wanderer):
+class Member(RoamingClient):
     """Joins and leaves topics at random. It stops when the load stops."""
 
     is_done = False
@@ -79,7 +79,7 @@ class Member(Wanderer):
             (self.there[room].discard if is_there else self.there[room].add)(opened.ident)
 
 
-class Census(Wanderer):
+class Census(RoamingClient):
     """At the end, asks every node for the members, until all lists are correct or the run ends."""
 
     def __init__(self, world, there):

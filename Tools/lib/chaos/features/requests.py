@@ -7,7 +7,7 @@ from collections import Counter
 from chaos.checker import Violation, some
 from chaos.connection import GONE
 from chaos.features.feature import Feature
-from chaos.wanderer import Wanderer
+from chaos.roaming import RoamingClient
 
 TOPIC = "requests"
 # There are fewer responders than nodes, so some requests must go to another node.
@@ -64,7 +64,7 @@ class Requests(Feature):
         yield f"requests: {said}; {self.unaware:,} found no responder, although one had been reachable for {SETTLED} s"
 
 
-class Requester(Wanderer):
+class Requester(RoamingClient):
     """Sends requests at a constant rate, without waiting for replies."""
 
     number = 0
@@ -90,7 +90,7 @@ class Requester(Wanderer):
         self.write("request", request=ident, node=node, sent=sent, outcome=outcome)
 
 
-class Responder(Wanderer):
+class Responder(RoamingClient):
     """Answers every request immediately."""
 
     is_done = False

@@ -7,7 +7,7 @@ from collections import defaultdict
 from chaos.checker import SURVIVING, Violation, some
 from chaos.connection import GONE
 from chaos.features.feature import Feature
-from chaos.wanderer import Wanderer
+from chaos.roaming import RoamingClient
 
 TABLE = "tables/rows"
 # The writers switch to `ROWS` new rows every `ROW_SECONDS` seconds, and never return to the old rows. So no later write
@@ -45,7 +45,7 @@ class Tables(Feature):
         yield f"{len(written):,} writes to {len(set(written))} rows of a table; subscribers received {told:,} changes"
 
 
-class TableWriter(Wanderer):
+class TableWriter(RoamingClient):
     """Writes rows that all writers share, and deletes some."""
 
     number = 0
@@ -67,7 +67,7 @@ class TableWriter(Wanderer):
             await asyncio.sleep(PAUSE)
 
 
-class TableFollower(Wanderer):
+class TableFollower(RoamingClient):
     """Keeps a copy of the table, as the documentation describes: each event contains the current row."""
 
     is_done = False

@@ -10,7 +10,7 @@ from chaos.connection import GONE, session
 
 MOVE_PAUSE = 0.05
 # How long a client stays connected to a healthy node, in seconds.
-STAY = (10, 40)
+CONNECTED_SECONDS = (10, 40)
 
 
 @dataclass
@@ -23,7 +23,7 @@ class World:
     recorder: Callable  # creates the record of a client from its name
 
 
-class Wanderer:
+class RoamingClient:
     """A client that opens one session after another. Subclasses implement `visit`. When `visit` returns, the client
     moves to the next node."""
 
@@ -43,7 +43,7 @@ class Wanderer:
             node, address = self.world.nodes[self.turn % len(self.world.nodes)]
             try:
                 async with session(address) as opened:
-                    self.leaves_at = time.monotonic() + self.random.uniform(*STAY)
+                    self.leaves_at = time.monotonic() + self.random.uniform(*CONNECTED_SECONDS)
                     await self.visit(opened, node)
             except GONE:
                 pass
