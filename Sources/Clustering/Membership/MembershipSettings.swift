@@ -9,54 +9,54 @@ package struct MembershipSettings: Sendable {
     package var probeInterval: Duration = .milliseconds(300)
     /// How long to wait for an answer to a direct ping before other members are asked to ping the target. Must exceed
     /// the usual round-trip time.
-    package var probeTimeout: Duration = .milliseconds(100)
+    package let probeTimeout: Duration = .milliseconds(100)
     /// How many other members this node asks to ping a member that has not answered a direct ping (SWIM §4.1: k).
     package var relays = 3
     /// Sets the minimum time before a suspected member is declared dead. With N living members, that time is
     /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.
-    package var suspicionMultiplier = 4
+    package let suspicionMultiplier = 4
     /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
     /// other member confirms it.
-    package var suspicionMaximumFactor = 2
+    package let suspicionMaximumFactor = 2
     /// When this many other members confirm a suspicion, its timeout is reduced to the minimum (Lifeguard §4.2: K).
-    package var suspicionConfirmations = 2
+    package let suspicionConfirmations = 2
     /// The interval at which this node pings a member that it suspects. The ping tells the member that it is suspected.
-    package var suspectPingInterval: Duration = .milliseconds(150)
+    package let suspectPingInterval: Duration = .milliseconds(150)
     /// Sets how many times each member gossips a changed record. With N living members, the count is
     /// `retransmitMultiplier` × ⌈log10(N + 1)⌉ (SWIM §4.1: λ).
-    package var retransmitMultiplier = 4
+    package let retransmitMultiplier = 4
     /// How often queued updates are sent in dedicated gossip packets.
-    package var gossipInterval: Duration = .milliseconds(100)
+    package let gossipInterval: Duration = .milliseconds(100)
     /// How many members receive a gossip packet in each gossip interval.
-    package var gossipFanOut = 3
+    package let gossipFanOut = 3
     /// How often the whole member list is exchanged with one random member.
-    package var syncInterval: Duration = .seconds(30)
+    package let syncInterval: Duration = .seconds(30)
     /// How often this node sends hellos to random members that are `dead` or `away`. This lets the cluster heal after a
     /// network partition.
     package var reconnectInterval: Duration = .seconds(1)
     /// How many `dead` or `away` members get a hello in each reconnect interval.
-    package var reconnectFanOut = 3
+    package let reconnectFanOut = 3
     /// The initial backoff between hellos to an unresponsive seed. It doubles after each attempt.
-    package var greetInterval: Duration = .milliseconds(200)
+    package let greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
-    package var greetIntervalMaximum: Duration = .seconds(5)
+    package let greetIntervalMaximum: Duration = .seconds(5)
     /// Replaces ``greetIntervalMaximum`` as the maximum backoff while this node knows no other living member.
-    package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
+    package let lonelyGreetIntervalMaximum: Duration = .seconds(1)
     /// The interval between pings in a node id conflict. When two processes claim the same id, this node pings the
     /// older process to see whether it is still running.
-    package var challengeInterval: Duration = .milliseconds(100)
+    package let challengeInterval: Duration = .milliseconds(100)
     /// When two processes claim the same node id, how many pings the older process must miss before it loses the id.
-    package var challengePings = 6
+    package let challengePings = 6
     /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
     /// ``isolationReportInterval``.
-    package var isolationLimit: Duration = .seconds(5)
-    package var isolationReportInterval: Duration = .seconds(60)
+    package let isolationLimit: Duration = .seconds(5)
+    package let isolationReportInterval: Duration = .seconds(60)
     /// The upper limit of the local health score, which rises when this node itself seems slow. At the limit, the probe
     /// interval is `healthMaximum` + 1 times as long as normal (Lifeguard §4.1: S).
-    package var healthMaximum = 8
+    package let healthMaximum = 8
     /// If a wakeup is late by more than this duration, the process counts as stalled. Its timers are then postponed
     /// rather than fired.
-    package var stallTolerance: Duration = .milliseconds(250)
+    package let stallTolerance: Duration = .milliseconds(250)
     /// The maximum size of the member list. Members that have left the cluster count too. Members that do not fit are
     /// ignored, and ``MembershipCounters/membersRefused`` counts them.
     package var maximumMembers = 1_024

@@ -20,41 +20,41 @@ package struct ReplicationSettings: Sendable {
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
     /// How often this node sends a heartbeat (pulse) to each peer.
-    package var pulseInterval: Duration = .milliseconds(250)
+    package let pulseInterval: Duration = .milliseconds(250)
     /// How often this node sends its clock reading to each peer.
-    package var clockInterval: Duration = .seconds(10)
+    package let clockInterval: Duration = .seconds(10)
     /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.
-    package var resendInterval: Duration = .milliseconds(250)
+    package let resendInterval: Duration = .milliseconds(250)
     /// How long this node may delay the acknowledgement of a frame. The delay lets one acknowledgement report both that
     /// the frame has arrived and that it is synced. The delay must be much shorter than ``resendInterval``, or the
     /// sender would resend the frame.
-    package var acknowledgementDelay: Duration = .milliseconds(20)
+    package let acknowledgementDelay: Duration = .milliseconds(20)
     /// If a peer is silent for this long, this node requests that peer's records from other nodes.
-    package var stallInterval: Duration = .seconds(1)
+    package let stallInterval: Duration = .seconds(1)
     /// How long a peer may send nothing, or leave frames unacknowledged, before event loops stop sending work to it.
-    package var silenceLimit: Duration = .seconds(2)
+    package let silenceLimit: Duration = .seconds(2)
     /// If a peer grants no flow control credit for this long, its disk is assumed to refuse records. Other nodes then
     /// take over the scheduled actions that the peer was running.
-    package var noCreditLimit: Duration = .seconds(2)
+    package let noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a connection may be silent before the connection is replaced. If the new connection
     /// stays silent for this long, it is replaced too.
     ///
     /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
     /// it at 1 s. At 2 s, the next connection starts.
-    package var cycleInterval: Duration = .seconds(2)
+    package let cycleInterval: Duration = .seconds(2)
     /// If a living member exchanges no frames with this node for this long, operators are warned.
-    package var outageInterval: Duration = .seconds(5)
+    package let outageInterval: Duration = .seconds(5)
     /// The minimum time between two reports of this node's synced positions to a peer. A report is sent when the peer's
     /// digest (a hash of its synced positions) differs from this node's digest.
-    package var vectorInterval: Duration = .seconds(1)
+    package let vectorInterval: Duration = .seconds(1)
     /// How long all members must report the same digest (hash of synced positions) before this node concludes that it
     /// has all records from processes that have ended.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
-    package var pullTimeout: Duration = .seconds(5)
+    package let pullTimeout: Duration = .seconds(5)
     /// How many of one peer's requests for records (pulls) may wait on this node. Further requests are ignored, and the
     /// peer repeats them later.
-    package var maximumWaitingPulls = 256
+    package let maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
     /// A full queue has two effects:
@@ -62,21 +62,21 @@ package struct ReplicationSettings: Sendable {
     /// - This node starts no pulls from the peer.
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
     ///   node drops its copy of the filters, and the peer resends all of them later.
-    package var maximumControlItems = 1_024
+    package let maximumControlItems = 1_024
     /// The maximum number of frames on one connection that the receiver has not yet synced.
     ///
     /// The limit applies in both directions. If a peer has this many unsynced frames from this node, this node stops
     /// sending. If this node has this many from a peer, it gives the peer no more flow control credit.
-    package var maximumUnsyncedFrames = 65_536
+    package let maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during
     /// a long network partition.
-    package var maximumStalledFrames = 256
+    package let maximumStalledFrames = 256
     /// How many bytes of records may wait to be synced on this node before it stops granting flow control credit to its
     /// peers.
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
-    package var fetchTimeout: Duration = .seconds(10)
+    package let fetchTimeout: Duration = .seconds(10)
     /// For each peer, this node tracks missing messages in at most this many partitions of memory topics. If further
     /// partitions
     /// have gaps, their missing messages are reported as lost.
@@ -97,11 +97,11 @@ package struct ReplicationSettings: Sendable {
     package var earlyBytes = 1_024 * 1_024
 
     /// How long this node waits for a peer to send the requested lost records before it asks another peer.
-    package var repairTimeout: Duration = .seconds(5)
+    package let repairTimeout: Duration = .seconds(5)
     /// How long to wait for unreachable peers before readers are told that records are lost.
-    package var repairReportDelay: Duration = .seconds(10)
+    package let repairReportDelay: Duration = .seconds(10)
     /// How long to wait before damaged records are read from the log again.
-    package var damagedReadRetryDelay: Duration = .milliseconds(250)
+    package let damagedReadRetryDelay: Duration = .milliseconds(250)
 
     package init() {}
 }

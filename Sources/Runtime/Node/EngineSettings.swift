@@ -6,24 +6,24 @@ import Model
 /// Settings of an ``Engine``, taken from the configuration.
 package struct EngineSettings: Sendable {
     /// The data directory. It must exist.
-    package var directory: String
-    package var name: String
-    package var cluster: String
-    package var keys: ClusterKeyRing
+    package let directory: String
+    package let name: String
+    package let cluster: String
+    package let keys: ClusterKeyRing
     /// Listen addresses for gossip (UDP) and the bus (TCP).
-    package var gossip: HostPort
-    package var bus: HostPort
+    package let gossip: HostPort
+    package let bus: HostPort
     /// The addresses at which peers and clients reach this node.
-    package var advertisedGossip: HostPort
-    package var advertisedBus: HostPort
-    package var advertisedFronts: [HostPort]
+    package let advertisedGossip: HostPort
+    package let advertisedBus: HostPort
+    package let advertisedFronts: [HostPort]
     /// Gossip addresses of other nodes.
-    package var join: [HostPort]
+    package let join: [HostPort]
     /// Number of client event loops.
-    package var loops: Int
+    package let loops: Int
     /// Largest message that a client may send, in bytes.
-    package var messageLimit: Int
-    package var replicas: Int
+    package let messageLimit: Int
+    package let replicas: Int
     /// The wire format versions to use with peers. Tests lower this to act as an older build.
     package var versions = WireVersions.spoken
     package var sequencer = SequencerSettings()
