@@ -208,3 +208,99 @@ struct RecordPushTests {
         #expect(second?.from == 0)
     }
 }
+
+@Suite("The queue of messages for a peer")
+struct EnvelopeQueueTests {
+    private func envelope(bytes: Int, _ returnPolicy: ReturnPolicy = .never) -> Envelope {
+        let payload = [UInt8](repeating: 1, count: bytes)
+        return Envelope(to: NodeID(rawValue: 2), loop: 0, from: 0, returnPolicy: returnPolicy, payload)
+    }
+
+    @Test("refuses a message that would exceed its limit, until its messages have moved into a frame")
+    func limit() {
+        var queue = EnvelopeQueue()
+        let accepted = [6, 5, 4, 1].map { queue.append(envelope(bytes: $0), limit: 10) }
+        #expect(accepted == [true, false, true, false])
+        var frame = FrameBody(version: WireVersions.spoken.highest, frameLimit: 1 << 21)
+        queue.fill(&frame)
+        let hasRoom = queue.append(envelope(bytes: 10), limit: 10)
+        #expect(hasRoom && !frame.isEmpty)
+    }
+
+    @Test("gives back only the messages that may return to their senders, and frees their room")
+    func returnable() {
+        var queue = EnvelopeQueue()
+        let envelopes = [envelope(bytes: 2, .unsent), envelope(bytes: 3), envelope(bytes: 5, .unconfirmed)]
+        for envelope in envelopes { _ = queue.append(envelope, limit: 10) }
+        let returned = queue.removeReturnable()
+        #expect(returned == [envelopes[0], envelopes[2]])
+        let accepted = [8, 7].map { queue.append(envelope(bytes: $0), limit: 10) }
+        #expect(accepted == [false, true])
+    }
+}
+
+@Suite("The comparison of digests")
+struct DigestComparisonTests {
+    @Test("remembers since when a peer has agreed on one digest, and forgets it when the peer differs")
+    func agreement() {
+        var digests = DigestComparison()
+        func compare(_ digest: UInt64, with own: UInt64, second: Int) -> Bool {
+            digests.compare(digest, with: own, at: .zero + .seconds(second))
+        }
+        #expect(compare(7, with: 7, second: 1) && compare(7, with: 7, second: 2))
+        #expect(digests.agreement?.since == MonotonicTime.zero + .seconds(1))
+        #expect(digests.lastEqual == MonotonicTime.zero + .seconds(2))
+        #expect(compare(8, with: 8, second: 3))
+        #expect(digests.agreement?.since == MonotonicTime.zero + .seconds(3))
+        #expect(!compare(9, with: 8, second: 4))
+        #expect(digests.agreement == nil && digests.lastEqual == nil)
+    }
+}
+
+@Suite("The subscribed filters of a peer")
+struct PeerInterestTests {
+    @Test("change only by an update that follows their version, or that replaces them all")
+    func versions() throws {
+        let (rooms, news) = (try TopicFilter("rooms/#"), try TopicFilter("news"))
+        let lobby = try TopicName("rooms/lobby")
+        var interest = PeerInterest()
+        func wantsLobby() -> Bool { interest.wants(lobby) }
+        #expect(!wantsLobby())
+        interest.apply(base: 0, version: 1, added: [rooms], removed: [])
+        #expect(wantsLobby())
+        interest.apply(base: 2, version: 3, added: [], removed: [rooms])
+        #expect(wantsLobby() && interest.version == 1)
+        interest.apply(base: 0, version: 4, added: [news], removed: [])
+        #expect(!wantsLobby() && interest.filters == [news])
+        interest.apply(base: 4, version: 5, added: [], removed: [news])
+        #expect(interest.filters.isEmpty && interest.version == 5)
+    }
+}
+
+@Suite("The watch over lanes")
+struct LaneWatchTests {
+    private let peer = NodeID(rawValue: 2)
+
+    private func observe(_ watch: inout LaneWatch, isUp: Bool, seconds: [Int]) -> [LaneWatch.Finding?] {
+        seconds.map { watch.observe(peer, isUp: isUp, limit: .seconds(5), at: .zero + .seconds($0)) }
+    }
+
+    @Test("reports a long outage and its end once each, and does not report a short outage")
+    func outages() {
+        var watch = LaneWatch()
+        #expect(observe(&watch, isUp: false, seconds: [0, 4]) == [nil, nil])
+        #expect(observe(&watch, isUp: true, seconds: [5]) == [nil])
+        #expect(observe(&watch, isUp: false, seconds: [6, 10, 11, 12]) == [nil, nil, .down, nil])
+        #expect(observe(&watch, isUp: true, seconds: [13, 14]) == [.up, nil])
+    }
+
+    @Test("forgets the outage of a member that has died")
+    func death() {
+        var watch = LaneWatch()
+        _ = observe(&watch, isUp: false, seconds: [0, 5])
+        watch.keep([peer])
+        #expect(watch.isDown(peer))
+        watch.keep([])
+        #expect(!watch.isDown(peer))
+    }
+}

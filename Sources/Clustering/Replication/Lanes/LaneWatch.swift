@@ -2,7 +2,7 @@ import Model
 
 /// Detects members that are alive but exchange no frames with this node. This happens, for example, when a firewall
 /// blocks the replication (bus) port.
-struct LaneWatch {
+package struct LaneWatch {
     /// When the connection to a peer stopped working, and whether the outage was reported.
     private struct Outage {
         let since: MonotonicTime
@@ -10,18 +10,20 @@ struct LaneWatch {
     }
 
     /// What to report about a peer.
-    enum Finding: Equatable {
+    package enum Finding: Equatable {
         case down
         case up
     }
 
     private var outages: [NodeID: Outage] = [:]
 
+    package init() {}
+
     /// Records whether the lane (the connection) to a living peer works.
     ///
     /// - Returns: `down` the first time that an outage is found to have lasted for `limit`, and `up` when that outage
     ///   ends. Otherwise nil.
-    mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
+    package mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
         guard !isUp else { return outages.removeValue(forKey: peer)?.isReported == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)
         let isDue = !outage.isReported && now - outage.since >= limit
@@ -30,11 +32,11 @@ struct LaneWatch {
     }
 
     /// Whether the connection to a peer has been reported as down.
-    func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isReported == true }
+    package func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isReported == true }
 
     /// Forgets the outages of all members that are not in `living`. The connection to a dead member is not expected to
     /// work.
-    mutating func keep(_ living: Set<NodeID>) {
+    package mutating func keep(_ living: Set<NodeID>) {
         guard !outages.isEmpty else { return }
         outages = outages.filter { living.contains($0.key) }
     }
