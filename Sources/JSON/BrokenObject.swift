@@ -1,7 +1,7 @@
 /// Text that should be a JSON object, but is not valid JSON.
 ///
-/// The node uses this type to find the `id` of an invalid request, because the client waits for a response with that
-/// `id`.
+/// The node uses this type to find the `id` of a malformed request. The error response needs that `id`, or the client
+/// would keep waiting.
 package struct BrokenObject {
     private let text: [UInt8]
 

@@ -21,7 +21,7 @@ package func fuzzJSON(_ bytes: UnsafeRawBufferPointer) -> Bool {
     return true
 }
 
-/// Re-encodes a value through its accessors, and checks each nested value.
+/// Writes a value to `writer` by reading it through the `JSONView` accessors. Also checks each nested value.
 private func rewrite(_ view: JSONView, with writer: inout JSONWriter) {
     switch view.kind {
     case .null: writer.null()

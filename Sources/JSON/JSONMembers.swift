@@ -1,4 +1,5 @@
-/// A value that the members of many objects are compared with. See ``JSONMembers/contains(_:equalTo:)``.
+/// A JSON value that is normalized once, so that it can be compared with many other values cheaply. See
+/// ``JSONMembers/contains(_:equalTo:)``.
 package struct ExpectedJSON: Hashable, Sendable {
     fileprivate let kind: JSONView.Kind
     fileprivate let punctuationCount: Int
@@ -14,11 +15,11 @@ package struct ExpectedJSON: Hashable, Sendable {
     package var size: Int { canonicalForm.count }
 }
 
-/// An index of an object's members, for comparing their values repeatedly.
+/// An index of a JSON object's members that makes repeated comparisons of their values fast.
 ///
-/// Values are normalized for comparison, which is slow: about 0.1 s for a megabyte of small numbers. So each value is
-/// normalized at most once. Cheap checks come first: two values cannot be equal if they differ in type, or in their
-/// number of commas and brackets outside strings.
+/// A value must be normalized before it is compared, and that is slow: about 0.1 s for a megabyte of small numbers. So
+/// the result is cached. Two cheap checks often avoid the work altogether: equal values have the same type, and the
+/// same number of commas and brackets outside strings.
 package struct JSONMembers: Sendable {
     /// A member's value, and what has been computed from it so far.
     private struct Member {
@@ -26,15 +27,15 @@ package struct JSONMembers: Sendable {
         let key: Range<Int>
         let value: JSONView
         var punctuationCount: Int?
-        /// The normalized value. It is empty if the value is nested too deeply. A real normalized value is never empty,
-        /// so such a member equals nothing.
+        /// The normalized value, or nil if it is not computed yet. A value that is nested too deeply gets an empty
+        /// array, which makes every comparison fail.
         var canonicalForm: [UInt8]?
     }
 
-    /// The unescaped keys, one after another. They share one array, because an object can have 100,000 keys.
+    /// All keys, unescaped and concatenated. An object can have 100,000 keys, so one array per key would be too
+    /// expensive.
     private var keys: [UInt8] = []
-    /// Maps the hash of a key to its index in `members`. If two keys have the same hash, the second one is stored under
-    /// the next free number.
+    /// Maps the hash of a key to the key's index in `members`. Collisions are resolved by linear probing.
     private var positions: [Int: Int] = [:]
     private var members: [Member] = []
     /// How many values have been normalized.
@@ -65,7 +66,8 @@ package struct JSONMembers: Sendable {
     /// How many members are stored.
     package var count: Int { members.count }
 
-    /// Returns the number under which a key belongs in `positions`, and the key's index in `members` if it has one.
+    /// Looks up a key. `hash` is the key's slot in `positions`. `index` is its index in `members`, or nil if the key is
+    /// missing.
     private func find(_ key: [UInt8]) -> (hash: Int, index: Int?) {
         var hasher = Hasher()
         key.withUnsafeBytes { hasher.combine(bytes: $0) }
@@ -77,8 +79,8 @@ package struct JSONMembers: Sendable {
         return (hash, nil)
     }
 
-    /// Whether the value under a key equals `expected`, as ``JSONView/structurallyEquals(_:)`` defines it. Keys are
-    /// compared by code points. A value that is nested deeper than ``depthLimit`` equals nothing.
+    /// Whether the value of `key` equals `expected`, in the sense of ``JSONView/structurallyEquals(_:)``. Keys are
+    /// compared by code points. Returns false if the value is nested deeper than ``depthLimit``.
     package mutating func contains(_ key: [UInt8], equalTo expected: ExpectedJSON) -> Bool {
         guard let index = find(key).index, members[index].value.kind == expected.kind else { return false }
         if let known = members[index].canonicalForm { return known == expected.canonicalForm }

@@ -44,8 +44,8 @@ extension JSONView {
         return members.map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
     }
 
-    /// Returns the value of `key`; the first one if the key occurs more than once. Returns `nil` if the key is missing
-    /// or `self` is not an object. Keys are compared by code points.
+    /// Returns the value of the first member named `key`. Returns `nil` if the key is missing or `self` is not an
+    /// object. Keys are compared by code points.
     package subscript(key: String) -> JSONView? {
         guard kind == .object else { return nil }
         var key = key
@@ -70,7 +70,7 @@ extension JSONView {
             var found: [JSONView?] = names.map { _ in nil }
             walker.enter()
             while let member = walker.nextMember() {
-                // Decode an escaped key once, and not for each name.
+                // Unescape the key here, so that the loop below does not do it again for each name.
                 let decoded = member.keyIsEscaped ? unescaped(member.key) : nil
                 for index in names.indices {
                     let isNamed = names[index].withUTF8Buffer { name in
@@ -103,10 +103,10 @@ extension JSONView {
         }
     }
 
-    /// The members of an object. Each has its unescaped key as bytes, the key's position in the text, and its value.
+    /// The members of an object. Each tuple holds the unescaped key, the key's position in the text, and the value.
     ///
-    /// The keys are not `String`s, because Swift treats canonically equivalent strings as equal, such as "é" and "e"
-    /// followed by a combining accent. In JSON, these are different keys.
+    /// The keys are bytes because `String` would treat some different JSON keys as equal. For example, it treats "é" as
+    /// equal to "e" followed by a combining accent.
     func rawMembers() -> [(key: ArraySlice<UInt8>, offset: Int, value: JSONView)] {
         guard kind == .object else { return [] }
         return walk { walker in

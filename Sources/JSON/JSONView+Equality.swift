@@ -36,7 +36,8 @@ struct DecimalNumber: Equatable {
     private var isNegative = false
     private var digits: [UInt8] = []
     private var exponent = 0
-    /// The number as written, if its exponent has more than 18 digits. Such numbers are not normalized.
+    /// The original text of a number that cannot be normalized because its exponent has more than 18 digits. `nil` for
+    /// all other numbers.
     private var unnormalizedText: [UInt8]?
 
     /// Parses a validated number.

@@ -1,10 +1,12 @@
 extension JSONView {
-    /// The unescaped text of a string; `nil` for other types. An invisible separator is inserted into very long runs of
-    /// combining marks, so that comparing and hashing the text stays fast.
+    /// The unescaped text of a string; `nil` for other types.
+    ///
+    /// Very long sequences of combining marks would make the text slow to compare and hash, so they are broken up with
+    /// an invisible character.
     package var string: String? { exactString?.streamSafe }
 
-    /// Like ``string``, but leaves long runs of combining marks unchanged. Comparing or hashing the result can
-    /// therefore take quadratic time.
+    /// Like ``string``, but does not break up long sequences of combining marks. Comparing or hashing such a sequence
+    /// takes quadratic time.
     package var exactString: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
 
     /// The unescaped text of a string in UTF-8; `nil` for other types. If there are no escapes, it is a slice of

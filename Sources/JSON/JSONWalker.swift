@@ -1,4 +1,4 @@
-/// Iterates over the parts of validated text. Does not check the grammar again.
+/// Iterates over the elements or members of validated JSON text. Does not check the grammar again.
 struct JSONWalker {
     /// The range and type of a value.
     struct Item {
@@ -16,7 +16,7 @@ struct JSONWalker {
     let base: UnsafePointer<UInt8>
     /// The position of the next byte.
     var position: Int
-    /// The position just after the last byte of the value that is being read.
+    /// The position at which the walked value ends (exclusive).
     let end: Int
 
     /// Returns the next element of an array, or `nil` at its end. Call ``enter()`` before the first element.

@@ -4,7 +4,7 @@
 package struct JSONWriter: Sendable {
     /// The text written so far.
     package private(set) var bytes: [UInt8]
-    /// Whether the current array or object already has a value, so that a comma must be written before the next one.
+    /// Whether a comma must be written before the next element or member.
     private var needsComma = false
 
     /// - Parameter capacity: the expected length in bytes. The buffer grows if more is written.
@@ -89,8 +89,8 @@ package struct JSONWriter: Sendable {
         appendDigits(value)
     }
 
-    /// Writes the shortest text that is parsed as the same `Double`. Infinity and NaN are written as `null`, because
-    /// JSON cannot represent them.
+    /// Writes a `Double` in the shortest form that round-trips. Infinity and NaN are written as `null`, because JSON
+    /// cannot represent them.
     package mutating func double(_ value: Double) {
         guard value.isFinite else { return null() }
         separate()
@@ -156,7 +156,7 @@ package struct JSONWriter: Sendable {
                 let end = WordScan.firstEscaped(base, from: start, end: content.count)
                 bytes.append(contentsOf: UnsafeBufferPointer(rebasing: content[start..<end]))
                 if end == content.count { break }
-                // Escape a whole block of bytes at once. One byte that needs escaping is often followed by more, and
+                // Process the next block of bytes in one step. Bytes that need escaping tend to come in groups, and
                 // appending each escape separately would be slow.
                 start = min(end + Self.escapeBlock, content.count)
                 appendEscaping(UnsafeBufferPointer(rebasing: content[end..<start]))

@@ -1,12 +1,13 @@
 extension String {
-    /// The maximum number of consecutive combining marks in ``streamSafe``. A name of up to 255 bytes is too short to
-    /// exceed this limit, so `streamSafe` never changes it.
+    /// The maximum number of consecutive combining marks that ``streamSafe`` allows. The limit is high enough that a
+    /// name of up to 255 bytes is never changed.
     private static var combiningMarkLimit: Int { 128 }
 
-    /// The text, with the invisible U+034F inserted into very long runs of combining marks (as in UAX #15 §13).
+    /// The text with its very long sequences of combining marks broken up by the invisible character U+034F (as in UAX
+    /// #15 §13).
     ///
-    /// The inserted character splits a long run into short runs. That matters because Swift sorts the marks in each run
-    /// whenever it compares or hashes a string, and the sorting takes quadratic time.
+    /// Swift sorts each sequence of marks whenever it compares or hashes a string. The sorting takes quadratic time, so
+    /// the sequences must be short.
     package var streamSafe: String {
         // In UTF-8, all combining marks start with 0xCC or a higher byte.
         guard utf8.count > 2 * Self.combiningMarkLimit, utf8.contains(where: { $0 >= 0xCC }) else { return self }
@@ -23,7 +24,8 @@ extension String {
 }
 
 extension Unicode.Scalar {
-    /// Whether Unicode normalization may reorder this code point, as it does with adjacent combining marks.
+    /// Whether Unicode normalization may swap this code point with its neighbors. That is the case for most combining
+    /// marks.
     fileprivate var isReordered: Bool {
         switch value {
         case ..<0x300: false

@@ -1,8 +1,8 @@
 /// Searches strings eight bytes at a time.
 ///
 /// The bit tricks are from "Bit Twiddling Hacks" (Sean Eron Anderson), *Determine if a word has a byte less than n*.
-/// They use a subtraction whose borrow can cause false matches, but only in bytes after the first true match. That is
-/// harmless, because only the first match is used.
+/// They can report false matches after the first real match in a word. That is harmless, because only the first match
+/// is used.
 enum WordScan {
     private static let ones: UInt64 = 0x0101_0101_0101_0101
     private static let highBits: UInt64 = 0x8080_8080_8080_8080
@@ -16,7 +16,7 @@ enum WordScan {
     @inline(__always)
     private static func zeros(_ word: UInt64) -> UInt64 { (word &- ones) & ~word & highBits }
 
-    /// Returns the first position of a quote or backslash, or `end`.
+    /// Returns the position of the first quote or backslash, or `end` if there is none.
     @inline(__always)
     static func firstDelimiter(_ base: UnsafePointer<UInt8>, from start: Int, end: Int) -> Int {
         var position = start
@@ -30,8 +30,8 @@ enum WordScan {
         return position
     }
 
-    /// Returns the first position of a character that must be escaped in a JSON string (a quote, backslash or control
-    /// character), or `end`.
+    /// Returns the position of the first byte that JSON strings must escape: a quote, backslash or control character.
+    /// Returns `end` if there is none.
     @inline(__always)
     static func firstEscaped(_ base: UnsafePointer<UInt8>, from start: Int, end: Int) -> Int {
         var position = start
@@ -50,7 +50,8 @@ enum WordScan {
         return position
     }
 
-    /// Returns the first position of a quote, backslash, control character or non-ASCII byte, or `end`.
+    /// Returns the position of the first quote, backslash, control character or non-ASCII byte, or `end` if there is
+    /// none.
     @inline(__always)
     static func firstSpecial(_ base: UnsafePointer<UInt8>, from start: Int, end: Int) -> Int {
         var position = start

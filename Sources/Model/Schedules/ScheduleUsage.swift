@@ -6,14 +6,14 @@ struct ScheduleUsage: Equatable, Sendable {
     private(set) var cluster = Counts()
     private var users: [String: Counts] = [:]
 
-    /// The numbers of existing and of removed schedules.
+    /// Counts existing schedules and removed schedules.
     struct Counts: Sendable {
         private(set) var live = 0
-        /// The number of removed schedules by the hour of their removal. It grows by at most one entry an hour.
+        /// How many schedules were removed in each hour. The dictionary grows by at most one entry per hour.
         private var removals: [Int64: Int] = [:]
 
-        /// The number of ids in use. It counts the existing schedules, and the schedules that were removed after the
-        /// hour that contains `time`.
+        /// The number of existing schedules plus the number of schedules removed after `time`. `time` is rounded up to
+        /// the start of the next hour.
         func ids(since time: WallTime) -> Int {
             let oldest = Self.hour(of: time)
             var total = live
@@ -32,8 +32,8 @@ struct ScheduleUsage: Equatable, Sendable {
         private static func hour(of time: WallTime) -> Int64 { time.milliseconds / 3_600_000 }
     }
 
-    /// Always true, so that the counts cannot make two registries differ. The counts depend on each entry's `user`, and
-    /// comparing registries ignores that field.
+    /// Always true, so that the counts are ignored when two schedule registries are compared. The counts can differ
+    /// between nodes, because a node does not always know who created a removed schedule.
     static func == (left: ScheduleUsage, right: ScheduleUsage) -> Bool { true }
 
     func counts(of user: String) -> Counts { users[user] ?? Counts() }

@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of the calendar. Normally 0. The two differ only while the
-    /// calendar has not yet accepted a jump of the system's clock.
+    /// How many milliseconds the system's clock is ahead of the calendar. The value is 0 except while the calendar is
+    /// waiting to accept a jump of the system's clock.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

@@ -28,7 +28,7 @@ package struct MonotonicTime: Comparable, Hashable, Sendable {
 extension Duration {
     /// The duration in nanoseconds, limited to about 292 years.
     package var nanoseconds: Int64 {
-        // `components` divides 128-bit numbers, which is slow. Durations of up to 9 s fit into 64 bits.
+        // Avoid `components`, which does a slow 128-bit division. Up to about 9 s, the attoseconds fit into 64 bits.
         if let short = Int64(exactly: attoseconds) { return short / 1_000_000_000 }
         let (seconds, attoseconds) = components
         return seconds.multipliedWithSaturation(by: 1_000_000_000).addingWithSaturation(attoseconds / 1_000_000_000)

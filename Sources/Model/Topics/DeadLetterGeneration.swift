@@ -1,10 +1,13 @@
-/// Chooses the generation numbers of dead-letter topics. Each number identifies the generation of the source topic that
-/// the dead letters come from. So even nodes that cannot reach each other never use the same number for two different
-/// generations of the source.
+/// Chooses the generation number of a dead-letter topic. A generation number tells a re-created topic from deleted
+/// topics of the same name.
 ///
-/// A dead-letter topic normally has the same generation as its source, for example 3. If an admin deletes only the
-/// dead-letter topic, 3 cannot be used again, and 4 is reserved for the source's next generation. For this case, each
-/// generation of the source also has a block of spare numbers.
+/// The number is derived from the generation of the source topic, where the dead letters come from. Normally the two
+/// are equal, for example both 3. If an admin deletes only the dead-letter topic, its replacement needs a new number.
+/// It cannot take 4, which is reserved for the day the source is re-created. Instead, it takes a number from a block of
+/// spare numbers that belongs to source generation 3.
+///
+/// With this scheme, dead letters from different source generations never share a number, even if the nodes cannot
+/// reach each other.
 package enum DeadLetterGeneration {
     private static let spares: Range<UInt32> = (1 << 30)..<(1 << 31)
     private static let blockSize: UInt32 = 1_024
@@ -24,8 +27,8 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Given the generation of a dead-letter topic, returns the newest generation of the source topic that its messages
-    /// can come from.
+    /// Returns the newest generation of the source topic that can have sent messages to a dead-letter topic with the
+    /// given `generation`.
     static func source(of generation: UInt32) -> UInt32 {
         spares.contains(generation) ? (generation - spares.lowerBound) / blockSize : generation
     }

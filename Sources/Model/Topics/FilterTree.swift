@@ -85,7 +85,8 @@ package struct FilterTree<Value> {
 
         var allFilters: [TopicFilter] { filters.keys + children.values.flatMap(\.allFilters) }
 
-        /// The filter's next level, which selects the child node; nil if the filter ends here.
+        /// Returns the filter's level at `depth`, which selects the child node. Returns nil if the filter belongs in
+        /// the node at this depth.
         private static func next(of filter: TopicFilter, at depth: Int) -> TopicLevel? {
             guard depth < filter.levels.count, filter.levels[depth] != .rest else { return nil }
             return filter.levels[depth]

@@ -18,8 +18,8 @@ package final class TopicDefinition: Equatable, Sendable {
     package let name: TopicName
     package let kind: Kind
     package let durability: Durability
-    /// Counts the topics that have had this name. The first topic has generation 1. If it is deleted and created again,
-    /// the new topic has generation 2.
+    /// Tells this topic from deleted topics of the same name. The first topic with a name has generation 1. If it is
+    /// deleted and created again, the new topic has generation 2.
     package let generation: UInt32
     private let permission: PermissionMask
     /// nil if the retention is unlimited.
@@ -70,7 +70,8 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
-    /// Whether this topic reuses the name of a deleted topic, was created after `time`, and is not owned by `user`.
+    /// Whether somebody else has taken over the topic's name. True if the topic was deleted and then created again
+    /// after `time`, with an owner other than `user`.
     package func isTakenOver(after time: HybridTime, from user: String) -> Bool {
         generation > 1 && created > time && owner != user
     }
@@ -84,7 +85,7 @@ package final class TopicDefinition: Equatable, Sendable {
     }
 }
 
-/// The properties that can change after the creation.
+/// The properties of a topic that can change after it is created.
 package struct TopicSettings: Equatable, Sendable {
     package var retention: Retention
     package var permission: PermissionMask

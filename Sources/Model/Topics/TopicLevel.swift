@@ -17,7 +17,7 @@ struct TopicLevel: Hashable, Sendable {
     ///
     /// - Parameter form: the normal form of `text`. Text that is already normalized is not normalized again.
     static func all(in text: String, _ form: NormalForm) -> [TopicLevel] {
-        // Normalization never adds or removes a `/`, `+` or `#`.
+        // It is safe to normalize before splitting: normalization never adds or removes a `/`, `+` or `#`.
         guard form.isComposed else { return text.composedBytes.withUnsafeBufferPointer { all(inComposed: $0) } }
         var text = text
         return text.withUTF8 { all(inComposed: $0) }

@@ -14,8 +14,8 @@ extension TopicName {
             return
         }
         let whole = Array(name.utf8)
-        // Look only at the first 256 code points. They already exceed the maximum length, and escaping never shortens
-        // text, so the rest would be cut off anyway.
+        // Escape only the first 256 code points. They alone exceed the maximum length of a topic name, so the rest
+        // would be cut off anyway.
         let starts = whole.indices.lazy.filter { !UTF8.isContinuation(whole[$0]) }
         var rest = whole[..<(starts.dropFirst(Self.maximumLength + 1).first ?? whole.count)]
         var escaped: [UInt8] = []
@@ -71,7 +71,8 @@ extension TopicName {
         }
     }
 
-    /// Decodes the two hexadecimal digits after a percent sign. Returns nil if escaping never produces these digits.
+    /// Decodes the two hexadecimal digits after a percent sign. Returns nil if ``init(escaping:)`` would never write
+    /// these digits.
     private static func escapedByte(startOf text: ArraySlice<UInt8>) -> UInt8? {
         guard text.count >= 2, let high = hexadecimalDigits.firstIndex(of: text[text.startIndex]),
             let low = hexadecimalDigits.firstIndex(of: text[text.startIndex + 1])
@@ -90,7 +91,7 @@ extension TopicName {
             // A percent sign is escaped only if it could be mistaken for the start of an escape sequence.
             case UInt8(ascii: "%"): isEscaped = escapedByte(startOf: rest) != nil || rest.first == UInt8(ascii: "~")
             case ..<0x80: isEscaped = mayBeEscaped(byte)
-            // A continuation byte is treated like the first byte of its code point.
+            // A UTF-8 continuation byte is escaped if the previous byte was escaped.
             case ..<0xC0: break
             // The control characters U+0080 to U+009F are encoded as C2 80 to C2 9F.
             default: isEscaped = escapesNonASCII || byte == 0xC2 && level[index + 1] <= 0x9F

@@ -1,5 +1,5 @@
-/// A topic name: levels separated by `/`, 1 to 255 bytes of UTF-8, without control characters and without `,`, `+` and
-/// `#`.
+/// A topic name, made of levels separated by `/`. It has 1 to 255 bytes of UTF-8. Control characters, `,`, `+` and `#`
+/// are not allowed.
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
     fileprivate let normalForm: NormalForm
@@ -18,26 +18,27 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
         self.normalForm = normalForm ?? NormalForm(of: text)
     }
 
-    /// The name's levels, for comparing them with those of a filter.
+    /// The hashes of the name's levels, used to match the name against filters.
     var hashedLevels: [TopicLevel] { TopicLevel.all(in: text, normalForm) }
 
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
 
-    /// The same name, spelled in Unicode Normalization Form C. Use it only to compare bytes: it can be longer than
-    /// ``maximumLength``.
+    /// The same name in Unicode Normalization Form C. The result can be longer than ``maximumLength``, so use it only
+    /// for comparisons.
     package var composed: TopicName {
         normalForm.isComposed ? self : TopicName(checked: String(decoding: text.composedBytes, as: UTF8.self))
     }
 
-    /// Whether this is a system topic with only one level, such as `$groups`. The node's own topics have such names, so
-    /// these topics can be created even when a memory limit is reached.
+    /// Whether this is a system topic with only one level, such as `$groups`. The broker needs these topics for itself,
+    /// so they can be created even when a memory limit is reached.
     package var isTopLevelSystem: Bool { isSystem && !text.utf8.contains(UInt8(ascii: "/")) }
 
     /// The prefix of dead-letter topics. For example, the dead letters of `orders` go to `$dead/orders`.
     package static let deadLetterPrefix = "$dead/"
 
-    /// A topic can have a dead-letter topic only if its name is at most this long, in bytes of UTF-8.
+    /// The maximum name length, in bytes of UTF-8, for a topic that has a dead-letter topic. It leaves room for the
+    /// prefix `$dead/`.
     package static let maximumLengthWithDeadLetters = maximumLength - deadLetterPrefix.utf8.count
 
     /// The name of this topic's dead-letter topic; nil if it would be longer than ``maximumLength``.
@@ -47,8 +48,8 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// For a dead-letter topic, the topic that its messages come from; nil for other topics.
     package var deadLetterSource: TopicName? {
-        // Compare bytes, not characters. If the source's name starts with a combining mark, Swift joins that mark and
-        // the prefix's slash into a single `Character`.
+        // Compare bytes, not characters. If a combining mark follows the prefix `$dead/`, Swift treats the slash and
+        // the mark as a single `Character`.
         let prefix = Self.deadLetterPrefix.utf8
         guard isSystem, text.utf8.starts(with: prefix), text.utf8.count > prefix.count else { return nil }
         return TopicName(checked: String(decoding: text.utf8.dropFirst(prefix.count), as: UTF8.self))
@@ -57,7 +58,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The log of operators' actions. Only nodes write to it, and only users with the right to monitor can read it.
     package static let audit = TopicName(checked: "$audit")
 
-    /// The request/reply topic for translating questions into SQL.
+    /// The request/reply topic of the service that translates natural-language questions into SQL.
     package static let translations = TopicName(checked: "$query/translate")
 
     /// The table with the retained message of each topic.
@@ -95,7 +96,7 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
     fileprivate static func first(in text: String, allowing wildcards: String) -> TopicNameError? {
         if text.isEmpty { return .empty }
         if text.utf8.count > TopicName.maximumLength { return .tooLong(bytes: text.utf8.count) }
-        // Most names need no decoding: all ASCII characters from "-" to "~" are allowed.
+        // Fast path: most names contain only ASCII characters from "-" to "~", and all of these are allowed.
         var text = text
         let isPlain = text.withUTF8 { $0.allSatisfy { (UInt8(ascii: "-")...UInt8(ascii: "~")).contains($0) } }
         if isPlain { return nil }
@@ -171,10 +172,11 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return TopicName(checked: text.topicLevels[..<first].joined(separator: "/"))
     }
 
-    /// Returns a filter that matches at least the same names, and whose wildcards are all near its start.
+    /// Returns a simpler filter that matches at least the same names, by replacing the last levels with `#`. For
+    /// example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// The first `count` levels are kept, and so are all levels before the first wildcard. If two or more levels follow
-    /// the kept ones, a single `#` replaces them. For example, with a count of 2, `a/+/c/+` becomes `a/+/#`.
+    /// The first `count` levels are never replaced, nor are the levels before the first wildcard. If fewer than two
+    /// levels are left to replace, the filter is returned unchanged.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)
@@ -191,8 +193,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
-        // The filter is not in normal form, so comparing texts would normalize it again for every name. Compare the
-        // hashes of the levels instead.
+        // Comparing a filter that is not normalized as text is slow, because Swift normalizes it on every call. Compare
+        // the hashes of the levels instead.
         if !normalForm.isComposed { return covers(name.hashedLevels, isSystem: name.isSystem) }
         let areComposed = name.normalForm.isComposed
         var (filter, name) = (text, name.text)
@@ -220,8 +222,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     private typealias Bytes = UnsafeBufferPointer<UInt8>
 
-    /// Matches a valid filter against a name. It works on bytes, because a message may be checked against many filters,
-    /// and slicing strings takes 200 ns for each level.
+    /// Whether a valid filter matches a name. It works on bytes for speed: slicing strings takes 200 ns per level, and
+    /// one message may be checked against many filters.
     private static func matches(_ filter: Bytes, _ name: Bytes, areComposed: Bool) -> Bool {
         func level(of text: Bytes, from start: Int) -> Bytes {
             var end = start

@@ -3,7 +3,7 @@
 /// Every message is compressed independently of earlier ones ("no context takeover", §7.1.1). The server can therefore
 /// compress a message once and send the result to all receivers. Idle connections need no memory for compression.
 package struct DeflateAgreement: Equatable, Sendable {
-    /// The window for messages to the client.
+    /// The size of the compression window for messages to the client.
     package let window: DeflateWindow
     /// The value of `Sec-WebSocket-Extensions` in the response.
     package let response: String
@@ -57,16 +57,16 @@ package struct DeflateAgreement: Equatable, Sendable {
 /// The compression window: the maximum distance of a back-reference. Roost uses only two window sizes, so that many
 /// receivers can share one compressed copy of a message.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
-    /// 4 KiB, used for every client that accepts this size. Most chat messages are shorter than 4 KiB, and a larger
-    /// window makes compression slower.
+    /// 4 KiB, the default. A larger window would make compression slower, and most chat messages are shorter than 4 KiB
+    /// anyway.
     case standard = 12
     /// 512 bytes, for clients that ask for a window below 4 KiB.
     ///
-    /// A client may even ask for 256 bytes, a size that zlib does not support. This window is still safe for that
-    /// client: with a 512-byte window, zlib refers back at most 250 bytes (`MAX_DIST` in deflate.h).
+    /// It also serves clients that ask for 256 bytes, a size that zlib does not support. That is safe because zlib
+    /// refers back at most 250 bytes with a 512-byte window (`MAX_DIST` in deflate.h).
     case narrow = 9
 
-    /// Selects the largest window that fits within the client's window of `bits` bits.
+    /// Selects the largest window that the client allows. `bits` is the base-2 logarithm of the client's limit.
     init(within bits: Int) {
         self = bits >= Int(Self.standard.rawValue) ? .standard : .narrow
     }

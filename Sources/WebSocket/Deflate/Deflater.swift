@@ -7,8 +7,8 @@ package struct Deflater: ~Copyable {
     /// zlib's compression level, 1 to 9. Level 4 is a good compromise: on JSON messages of 250 to 2,000 bytes, it is as
     /// fast as level 1 and compresses within 1 % of level 6. On longer messages, higher levels can take twice as long.
     static let level: Int32 = 4
-    /// zlib's memory level, 1 to 9. At level 5, the hash table that zlib clears for each message has only 4,096
-    /// entries. At the default level of 8, compressing a 300-byte message takes a third longer.
+    /// zlib's memory level, 1 to 9. zlib clears its hash table for each message, and level 5 keeps that table small
+    /// (4,096 entries). At the default level of 8, compressing a 300-byte message takes a third longer.
     static let memoryLevel: Int32 = 5
 
     private let window: DeflateWindow
@@ -32,7 +32,7 @@ package struct Deflater: ~Copyable {
         let room = Int(deflateBound(stream, UInt(message.count))) + Self.flushRoom
         return message.withUnsafeBytes { source in
             [UInt8](unsafeUninitializedCapacity: room) { target, count in
-                // zlib only reads through this pointer.
+                // The cast to a mutable pointer is safe, because zlib never writes to its input.
                 stream.pointee.next_in = UnsafeMutablePointer(
                     mutating: source.baseAddress?.assumingMemoryBound(to: UInt8.self))
                 stream.pointee.avail_in = UInt32(source.count)

@@ -17,7 +17,8 @@ final class Inflater {
     private let output: UnsafeMutablePointer<UInt8>
     /// The number of compressed bytes received so far.
     private(set) var inputCount = 0
-    /// Whether the last block of a deflate stream has ended. If more bytes follow, they start a new stream (§7.2.3.4).
+    /// Whether the final block of the deflate stream has been read. If more bytes follow, they start a new stream
+    /// (§7.2.3.4).
     private var isAtEnd = false
     private var isBroken = false
 
@@ -26,7 +27,7 @@ final class Inflater {
         stream.initialize(to: z_stream())
         input = .allocate(capacity: Self.inputRoom)
         output = .allocate(capacity: Self.outputRoom)
-        // A client uses a 32 KiB window unless the server asked for a smaller one.
+        // Use the largest window (32 KiB), because the server never asks clients to use a smaller one.
         let code = roost_inflate_init(stream, -15)
         precondition(code == Z_OK, "out of memory")
     }
@@ -72,17 +73,17 @@ final class Inflater {
             default: isBroken = true
             }
             let count = room - Int(stream.pointee.avail_out)
-            // If zlib produced bytes before an error, return them now and throw on the next call. This way, the result
-            // does not depend on how the stream was split into reads.
+            // If zlib produced output and then failed, return the output now and throw on the next call. The caller
+            // then gets the same bytes however the network split the input.
             if count > 0 || (!isBroken && !isAtEnd) { return UnsafeRawBufferPointer(start: output, count: count) }
         }
     }
 
-    /// Appends ``tail`` to the input once the whole message has arrived. Call ``decompress(atMost:)`` afterwards to get
-    /// the remaining output.
+    /// Appends ``tail`` to the input. Call it when the whole message has arrived, then call ``decompress(atMost:)`` to
+    /// get the remaining output.
     ///
-    /// Does nothing if the message has no bytes, or if the peer ended it with a final deflate block. Neither case is an
-    /// error.
+    /// Does nothing if the message is empty or ends with a final deflate block. Such messages are valid and need no
+    /// tail.
     func appendTail() {
         guard !isAtEnd, inputCount > 0 else { return }
         Self.tail.withUnsafeBytes { _ = copyInput($0, .none) }
@@ -90,8 +91,8 @@ final class Inflater {
 
     /// Whether the input ends exactly at a deflate block boundary. If it does not, the message is truncated.
     var isComplete: Bool {
-        // zlib sets bit 7 (128) of `data_type` at a block boundary. The low bits of `data_type` say how many bits of
-        // the last input byte are still unused, which must be 0 here.
+        // zlib sets bit 7 (128) of `data_type` at a block boundary. The low bits count the unused bits in the last
+        // input byte. That count must be 0.
         inputCount == 0 || isAtEnd || stream.pointee.data_type & 0xBF == 128
     }
 }

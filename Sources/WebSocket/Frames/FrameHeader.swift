@@ -6,7 +6,7 @@ package struct FrameHeader {
     package let opcode: Opcode
     /// Whether this is the last or only frame of its message.
     let isFinal: Bool
-    /// RSV1, RSV2 and RSV3, at their positions in the first byte.
+    /// The bits RSV1, RSV2 and RSV3 of the header's first byte, not shifted.
     let reservedBits: UInt8
     /// The masking key; zero if the payload is not masked.
     let mask: MaskingKey
@@ -15,11 +15,11 @@ package struct FrameHeader {
     /// The length of the header.
     package let count: Int
 
-    /// RSV1. permessage-deflate sets it in the first frame of a compressed message (RFC 7692 §6).
+    /// The RSV1 bit. The permessage-deflate extension sets it in the first frame of a compressed message (RFC 7692 §6).
     static let compressionBit: UInt8 = 0x40
 
-    /// Parses a header. Errors in the first two bytes are reported before the rest has arrived.
-    /// - Parameter allowedBits: the reserved bits that the negotiated extensions use.
+    /// Parses a frame header. An error in the first two bytes is thrown even if the header is still incomplete.
+    /// - Parameter allowedBits: the reserved bits that negotiated extensions allow the peer to set.
     /// - Returns: `nil` if more bytes are needed.
     @inline(__always)
     package static func parse(

@@ -1,4 +1,4 @@
-/// The four bytes that a client's payload is XORed with (RFC 6455 §5.3).
+/// The four-byte key that a client XORs into the payload of a frame (RFC 6455 §5.3).
 package struct MaskingKey: Equatable, Sendable {
     /// The key as a little-endian integer: the lowest 8 bits hold the byte that comes first on the wire.
     private let word: UInt32

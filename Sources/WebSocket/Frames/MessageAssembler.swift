@@ -17,17 +17,17 @@ package struct MessageAssembler: ~Copyable {
     /// ``FrameHeader/compressionBit`` in the first frame of a message.
     private let allowedBits: UInt8
 
-    /// The bytes received so far of an incomplete header.
+    /// Buffers a frame header until all its bytes have arrived.
     private var header: [UInt8] = []
-    /// The current frame, if its header is complete and its payload is not.
+    /// The frame whose payload is being received; `nil` between frames.
     private var frame: OpenFrame?
-    /// The current message, if its last fragment has not arrived.
+    /// The message that is being assembled.
     private var message = OpenMessage()
     /// The payload of an incomplete control frame, at most 125 bytes.
     private var control: [UInt8] = []
     /// Whether a close frame or a violation has ended the stream.
     private var isFinished = false
-    /// The number of bytes decompressed in the current read, across all messages.
+    /// The total decompressed size, in bytes, of the compressed messages that the last call to `receive` completed.
     package private(set) var inflatedCount = 0
 
     /// - Parameters:
@@ -44,13 +44,14 @@ package struct MessageAssembler: ~Copyable {
     /// The bytes of memory used by incomplete frames and messages, not counting the decompressor (``Inflater``).
     package var bufferedByteCount: Int { header.capacity + control.capacity + message.payload.capacity }
 
-    /// Whether a compressed message is in progress, which means that an inflater is allocated.
+    /// Whether a compressed message is being received. An ``Inflater`` is allocated during that time.
     package var isInflating: Bool { message.isCompressed }
 
     /// Processes the next bytes of the stream, and appends the completed messages to `events`.
     ///
-    /// After a close frame or a violation, all further bytes are ignored (RFC 6455 §1.4).
-    /// - Throws: the violation that ends the connection. Events before it have been appended.
+    /// After a close frame or a protocol violation, all further bytes are ignored (RFC 6455 §1.4).
+    /// - Throws: a protocol violation, which ends the connection. Messages that came before the violation are still
+    ///   appended to `events`.
     package mutating func receive(
         _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) {
@@ -138,9 +139,8 @@ package struct MessageAssembler: ~Copyable {
         guard header.payloadCount <= room else { throw .messageTooLarge(limit: messageLimit) }
     }
 
-    /// The maximum size of a compressed message. Compression can make data larger: deflate's fixed codes use up to 9
-    /// bits for a byte (RFC 1951 §3.2.6). So the limit is 9/8 of `messageLimit`, plus some bytes for the ends of
-    /// blocks.
+    /// The maximum size of a message while it is still compressed: 9/8 of `messageLimit`, plus room for block overhead.
+    /// Compression can make data larger, because deflate may use 9 bits to encode a byte (RFC 1951 §3.2.6).
     static func compressedLimit(_ messageLimit: Int) -> Int { messageLimit &+ messageLimit / 8 &+ 1_024 }
 
     /// Processes a frame that has arrived in one piece: either an unfragmented message or a control frame. Copies the
@@ -228,7 +228,7 @@ package struct MessageAssembler: ~Copyable {
         }
     }
 
-    /// Ignores all further bytes, and frees the memory.
+    /// Frees the buffers, and makes the assembler ignore all further input.
     private mutating func stop() {
         isFinished = true
         header = []

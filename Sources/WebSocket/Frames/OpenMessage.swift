@@ -3,14 +3,14 @@ struct OpenFrame: Sendable {
     let opcode: Opcode
     /// Whether this is the last frame of its message.
     let isFinal: Bool
-    /// The key for the next byte of the payload.
+    /// The masking key, rotated to line up with the next byte of the payload.
     var mask: MaskingKey
     /// How many bytes of the payload have yet to arrive.
     var remaining: Int
 }
 
-/// A text or binary message that is being assembled. This is needed if the message is compressed, is fragmented, or
-/// arrives in several reads.
+/// A text or binary message that cannot be read in one step, because it is compressed, fragmented, or spread over
+/// several reads.
 struct OpenMessage: ~Copyable {
     /// Whether the first fragment has arrived and the last one has not.
     private(set) var isOpen = false
@@ -18,7 +18,7 @@ struct OpenMessage: ~Copyable {
     private(set) var payload: [UInt8] = []
     private var isText = false
     private var progress = UTF8Progress()
-    /// Only set while a compressed message is incomplete.
+    /// Decompresses the current message; `nil` if no compressed message is being received.
     private var inflater: Inflater?
 
     /// Starts a message.
@@ -81,8 +81,8 @@ struct OpenMessage: ~Copyable {
         guard inflater.isComplete else { throw .compressedDataInvalid }
     }
 
-    /// Decompresses the pending input and appends the result. To detect an oversized message, it decompresses at most
-    /// one byte beyond `limit`.
+    /// Decompresses the pending input and appends the result. Throws as soon as the message exceeds `limit` by one
+    /// byte.
     private mutating func appendDecompressed(_ inflater: Inflater, limit: Int) throws(ProtocolViolation) {
         while true {
             let before = payload.count
@@ -98,10 +98,10 @@ struct OpenMessage: ~Copyable {
 }
 
 extension [UInt8] {
-    /// Makes room for `added` more bytes.
+    /// Makes room for `added` more bytes. `expected` estimates how many bytes are still to come, including these.
     ///
-    /// The new capacity aims to fit `expected` more bytes, but is kept between 1.25 and 2 times the size that is needed
-    /// now. Without the lower bound, a message of many small fragments would be copied again for each fragment.
+    /// The buffer grows to at least 1.25 times the needed size, so that it is not copied for every small fragment. It
+    /// grows to at most twice the needed size, because the estimate may be far too high.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }

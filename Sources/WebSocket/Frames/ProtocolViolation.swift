@@ -12,13 +12,13 @@ package enum ProtocolViolation: Error, Equatable, Sendable, CustomStringConverti
     case controlFragmented
     /// A control frame with more than 125 bytes (§5.5).
     case controlTooLong
-    /// A length that is encoded in more bytes than necessary, or that has more than 63 bits (§5.2).
+    /// The payload length is not in its shortest encoding, or does not fit into 63 bits (§5.2).
     case lengthNotMinimal
-    /// A continuation without a preceding fragment (§5.4).
+    /// A continuation frame arrived, but no message was in progress (§5.4).
     case continuationUnexpected
-    /// A new message before the last fragment of the previous one (§5.4).
+    /// A new message started before the previous one was complete (§5.4).
     case continuationMissing
-    /// A close frame with one byte, which is too short for a code (§5.5.1).
+    /// A close frame whose payload is a single byte, which is too short for a close code (§5.5.1).
     case closeTruncated
     /// A close frame with a code that is not allowed (§7.4).
     case closeCodeInvalid(UInt16)

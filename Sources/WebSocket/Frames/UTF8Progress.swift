@@ -8,7 +8,7 @@ struct UTF8Progress {
     private var lowest: UInt8 = 0x80
     private var highest: UInt8 = 0xBF
 
-    /// Whether the bytes so far end at a character boundary, so that the text may end here.
+    /// Whether the bytes so far end with a complete character.
     var isComplete: Bool { missing == 0 }
 
     /// Validates the next part of the text. Returns false if it finds an invalid byte. A part may end in the middle of

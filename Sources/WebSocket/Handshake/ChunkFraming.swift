@@ -16,8 +16,8 @@ struct ChunkFraming {
         case invalid
     }
 
-    /// The maximum number of hexadecimal digits in a chunk size. The limit of 15 prevents overflow when sizes are
-    /// added.
+    /// The maximum number of hexadecimal digits in a chunk size. With 15 digits, arithmetic on a size cannot overflow
+    /// 64 bits.
     static let sizeDigits = 15
 
     private var state = State.size(digits: 0)
@@ -39,8 +39,8 @@ struct ChunkFraming {
         }
     }
 
-    /// Reads bytes up to the end of the body, or up to an invalid byte. Also stops where the trailers start or end.
-    /// Returns the number of bytes read.
+    /// Reads the next bytes of the body, and returns how many it read. Stops at the end of the body or at an invalid
+    /// byte. Also stops before and after the trailers, so that the caller can handle them separately.
     mutating func advance(_ bytes: UnsafeRawBufferPointer) -> Int {
         let readsTrailers = bytes.first.map { isTrailer($0) }
         var position = 0

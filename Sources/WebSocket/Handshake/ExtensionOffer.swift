@@ -7,7 +7,7 @@ struct ExtensionOffer: Equatable {
 
     struct Parameter: Equatable {
         let name: String
-        /// The value without quotes; `nil` if there is none.
+        /// The value without quotes; `nil` if the parameter has no value.
         let value: String?
     }
 
@@ -64,7 +64,7 @@ struct ExtensionOffer: Equatable {
             return String(decoding: token, as: UTF8.self)
         }
 
-        /// Scans a token, or a quoted string that contains a token.
+        /// Reads a parameter's value: an HTTP token, with or without quotes.
         private mutating func value() throws(Malformed) -> String {
             guard skip("\"") else { return try token() }
             var value: [UInt8] = []

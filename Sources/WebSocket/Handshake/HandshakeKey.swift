@@ -1,7 +1,7 @@
 import COpenSSL
 
-/// Validates the client's `Sec-WebSocket-Key`, and computes `Sec-WebSocket-Accept` from it. That header proves that the
-/// server has read the key (RFC 6455 §4.2.2).
+/// Validates the client's `Sec-WebSocket-Key`, and computes `Sec-WebSocket-Accept` from it. The server sends the result
+/// to prove that it has read the handshake (RFC 6455 §4.2.2).
 enum HandshakeKey {
     private static let suffix = Array("258EAFA5-E914-47DA-95CA-C5AB0DC85B11".utf8)
     /// OpenSSL's SHA-1 algorithm. It is fetched only once, because the lookup takes longer than hashing a key. The
@@ -40,7 +40,7 @@ enum HandshakeKey {
 
     /// Encodes bytes as base64 with padding (RFC 4648 §4).
     static func base64(_ bytes: [UInt8]) -> String {
-        // OpenSSL also writes a terminating zero.
+        // Reserve one extra byte for the NUL terminator that OpenSSL writes.
         String(unsafeUninitializedCapacity: (bytes.count + 2) / 3 * 4 + 1) { text in
             Int(EVP_EncodeBlock(text.baseAddress, bytes, CInt(bytes.count)))
         }

@@ -9,7 +9,7 @@ package enum HeadError: Error, Equatable, Sendable, CustomStringConvertible {
     /// A header is malformed. `line` is the header's position, where 1 is the first header.
     case fieldInvalid(line: Int)
 
-    /// A phrase for logs and responses.
+    /// A short error message for logs and responses.
     package var description: String {
         switch self {
         case .tooLarge(let limit): "the head has more than \(limit) bytes"

@@ -1,10 +1,10 @@
-/// The lines of an HTTP/1 head (RFC 9112 §2).
+/// The first line and the headers of an HTTP/1 message (RFC 9112 §2).
 struct HeadLines {
     /// The request line or status line.
     let start: String
     /// The headers.
     let fields: HeaderFields
-    /// The length of the head, including the empty line.
+    /// The length in bytes of the first line and the headers, including the empty line after them.
     let count: Int
 
     /// Parses the head, which ends with an empty line. Returns `nil` if more bytes are needed.
@@ -13,8 +13,9 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        // Returns the line that starts at `start`; nil if the line's CR is not followed by LF. The search for the CR
-        // needs no bounds check, because the head ends with CRLF.
+        // Returns the line that begins at `start`, or nil if it has a CR without an LF.
+        //
+        // The loop needs no bounds check: the headers end with CRLF, so it always finds a CR.
         func line(at start: Int) -> Slice<UnsafeRawBufferPointer>? {
             var end = start
             while bytes[end] != 0x0D { end += 1 }
@@ -39,7 +40,8 @@ struct HeadLines {
     /// Browsers send about this many headers.
     private static let usualFieldCount = 16
 
-    /// Returns the offset just after the head, or `nil` if the head does not end within the first `limit` bytes.
+    /// Returns the offset just after the empty line that ends the headers. Returns `nil` if the first `limit` bytes do
+    /// not contain that line.
     private static func end(_ bytes: UnsafeRawBufferPointer, limit: Int) -> Int? {
         let count = min(bytes.count, limit)
         guard count >= 4 else { return nil }
@@ -49,8 +51,8 @@ struct HeadLines {
         return nil
     }
 
-    /// The maximum number of consecutive non-ASCII bytes in a header. The limit is needed because these bytes could be
-    /// combining marks, which Swift compares in quadratic time.
+    /// The maximum number of consecutive non-ASCII bytes in a header. Without a limit, a client could send a long
+    /// sequence of Unicode combining marks, which Swift takes quadratic time to compare.
     static let nonASCIILimit = 1_024
 
     private static func hasLongNonASCIIRun(_ value: some Sequence<UInt8>) -> Bool {

@@ -2,7 +2,7 @@
 ///
 /// Browsers send many headers that Roost never reads, so a value is converted to a `String` only on request.
 package struct HeaderFields: Equatable, Sendable {
-    /// The position of one header in the head.
+    /// The byte ranges of one header's name and value.
     struct Field: Equatable {
         let name: Range<Int>
         /// The value without surrounding whitespace.
@@ -48,7 +48,7 @@ package struct HeaderFields: Equatable, Sendable {
         return false
     }
 
-    /// Returns the lines of all headers except those with these names. Each line ends with CRLF.
+    /// Returns the headers as text, leaving out those in `names`. Each line ends with CRLF.
     func lines(without names: [StaticString]) -> String {
         let kept = fields.filter { field in !names.contains { matches(field.name, $0) } }
         return kept.map { "\(text($0.name)): \(text($0.value))\r\n" }.joined()

@@ -4,7 +4,7 @@
 /// has two `Content-Length` headers, combines `Content-Length` with chunks, or has an invalid line ending. After such a
 /// request, all further calls of ``next(_:)`` return ``Step/unclear``.
 package struct RequestFraming: Sendable {
-    /// What the next bytes are.
+    /// Describes the bytes at the start of the input buffer.
     package enum Step: Equatable, Sendable {
         /// A complete request head (request line and headers) of `count` bytes. The body or the next request follows.
         case head(RequestHead, count: Int)
@@ -16,7 +16,7 @@ package struct RequestFraming: Sendable {
         case incomplete
         /// The final request on this connection has ended. The connection must not be reused (RFC 9112 §9.3).
         case finished
-        /// The boundaries are ambiguous. The parser never leaves this state.
+        /// It is ambiguous where the request ends. All later calls return this value too.
         case unclear
     }
 
@@ -27,8 +27,8 @@ package struct RequestFraming: Sendable {
         case unclear
     }
 
-    /// What is wrong with the head of the last request; `nil` if the head is valid. An error in a chunked body is not
-    /// reported here.
+    /// The error in the last request's request line or headers; `nil` if they are valid. Errors in a chunked body are
+    /// not reported here.
     package private(set) var problem: RequestProblem?
 
     private let headLimit: Int
@@ -100,7 +100,8 @@ package struct RequestFraming: Sendable {
         return .unclear
     }
 
-    /// Determines from a request's head how its body is framed, and returns the matching state (RFC 9112 §6.3).
+    /// Returns the parser state for reading a request's body. The headers decide whether the body is chunked, has a
+    /// fixed length, or is absent (RFC 9112 §6.3).
     private static func body(of head: RequestHead) throws(RequestProblem) -> State {
         let codings = head.fields.all("Transfer-Encoding")
         let lengths = head.fields.all("Content-Length")

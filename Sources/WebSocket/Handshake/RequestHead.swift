@@ -1,6 +1,6 @@
-/// The head of an HTTP/1 request.
+/// The request line and headers of an HTTP/1 request.
 package struct RequestHead: Equatable, Sendable {
-    /// The default size limit of a head: 16 KiB.
+    /// The default size limit for the request line and headers together: 16 KiB.
     package static let defaultLimit = 16_384
 
     /// The method as it was sent, such as `GET`.
@@ -38,15 +38,15 @@ package struct RequestHead: Equatable, Sendable {
         return (head, lines.count)
     }
 
-    /// The maximum number of consecutive non-ASCII bytes in the decoded path. Any topic name fits, because names have
-    /// at most 255 bytes.
+    /// The maximum number of consecutive non-ASCII bytes in the decoded path. The limit is high enough for any topic
+    /// name (at most 255 bytes).
     private static let pathNonASCIILimit = 256
 
-    /// Refuses a target that contains too many consecutive non-ASCII bytes after percent-decoding. These bytes could be
-    /// Unicode combining marks, and Swift takes quadratic time to compare strings with long runs of such marks.
+    /// Throws if the percent-decoded URL has too many consecutive non-ASCII bytes. They could be a long sequence of
+    /// Unicode combining marks, which Swift takes quadratic time to compare.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
-        // A percent-encoded byte takes three characters, so a short target cannot exceed the limit.
+        // Skip short URLs. They cannot exceed the limit, because each non-ASCII byte takes three characters (`%XX`).
         guard target.utf8.count > 3 * limit else { return }
         var rest = Array(target.utf8)[...]
         while let byte = rest.popFirst() {
@@ -84,7 +84,8 @@ package struct RequestHead: Equatable, Sendable {
     /// Headers that a server may ignore (RFC 9110 §7.8, RFC 9112 §C.2.2).
     private static let ignoredFields: [StaticString] = ["Upgrade", "Proxy-Connection"]
 
-    /// The bytes of the head without `Upgrade` and `Proxy-Connection` headers; `nil` if there is no such header.
+    /// The request line and headers, with `Upgrade` and `Proxy-Connection` removed. `nil` if the request has neither
+    /// header.
     package var bytesWithoutIgnoredFields: [UInt8]? {
         guard Self.ignoredFields.contains(where: { fields.count(of: $0) > 0 }) else { return nil }
         return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: Self.ignoredFields))\r\n".utf8)
@@ -104,11 +105,11 @@ package struct RequestHead: Equatable, Sendable {
         return path.utf8.contains(UInt8(ascii: "%")) ? percentDecoded(path.utf8, plusIsSpace: false) : path
     }
 
-    /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. The value of a
-    /// parameter without `=` is empty.
+    /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. A parameter
+    /// without `=` has an empty value.
     ///
-    /// If the value cannot be decoded, it is returned as it was sent. This lets the caller refuse the value; `nil`
-    /// would look like a missing parameter.
+    /// A value that cannot be decoded is returned as it was sent, so that the caller does not mistake it for a missing
+    /// parameter.
     package func queryItem(_ name: String) -> String? {
         guard let mark = queryMark else { return nil }
         for item in target.utf8[target.utf8.index(after: mark)...].split(separator: UInt8(ascii: "&")) {
