@@ -1,9 +1,9 @@
-/// A fuzz target: parses the bytes as WebSocket frames, once as a whole and once in pieces. Traps if the two results
-/// differ.
+/// A fuzz target for the WebSocket parser. Parses the same input twice, once whole and once in pieces, and traps if the
+/// results differ.
 ///
-/// The first byte selects three settings: the role (client or server), compression on or off, and the piece size. The
-/// message limit is 4 KiB. The remaining bytes are also parsed as an HTTP head and as a compressed message. Finally,
-/// they are compressed and decompressed again.
+/// The first byte selects the role (client or server), the piece size and whether compression is on. The remaining
+/// bytes are the input. Messages are limited to 4 KiB. The target also feeds the input to the HTTP header parser, the
+/// decompressor and the compressor.
 package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
     guard let choice = bytes.first else { return }
     let stream = UnsafeRawBufferPointer(rebasing: bytes.dropFirst())
@@ -20,7 +20,7 @@ package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
 
 private let fuzzLimit = 4_096
 
-/// Parses `stream` in pieces of `pieces` bytes each. Returns the events, and the protocol violation if there is one.
+/// Parses `stream` in chunks; `pieces` is the chunk size in bytes. Returns the events and any protocol violation.
 private func outcome(
     of stream: UnsafeRawBufferPointer, pieces: Int, role: Role, _ acceptsCompressed: Bool
 ) -> (events: [MessageEvent], violation: ProtocolViolation?) {

@@ -1,7 +1,7 @@
 import Model
 
-/// A snapshot of the log's state. The log normally rebuilds this state from its segments, but needs the snapshot once
-/// old segments have been deleted.
+/// A snapshot of the log's state. At startup, the log rebuilds its state by reading its segment files. The snapshot
+/// supplies the state that came from segments that have since been deleted.
 struct Checkpoint: Sendable {
     var registry = Registry()
     var vector = VersionVector()
@@ -21,12 +21,15 @@ struct Checkpoint: Sendable {
         let time: HybridTime
     }
 
-    /// The highest version of the checkpoint format that this build reads.
+    /// The newest checkpoint format version that this build can read.
     ///
-    /// Version 2 adds removed members, version 3 adds schedules, version 4 adds the fingerprints (name hashes) of
-    /// deleted topics, and version 5 adds the owners in changes to topics. The encoder writes the lowest version that
-    /// can hold the content. As a result, an older build can read the checkpoint, as long as the cluster does not use
-    /// the newer features.
+    /// - Version 2 adds the members that were removed from the cluster.
+    /// - Version 3 adds schedules.
+    /// - Version 4 adds the name hashes of deleted topics.
+    /// - Version 5 adds the topic's owner to each settings change.
+    ///
+    /// The encoder writes the oldest version that can hold the content, so older builds can read the file until the
+    /// cluster uses a newer feature.
     static let version: UInt8 = 5
     private static let magic: [UInt8] = Array("ROOSTCHK".utf8)
 
@@ -34,7 +37,7 @@ struct Checkpoint: Sendable {
 
     static func isName(_ name: String) -> Bool { name.hasPrefix("checkpoint-") && name.hasSuffix(".roost") }
 
-    /// The lowest version that can hold the content.
+    /// The oldest format version that can represent this checkpoint.
     private var lowestVersion: UInt8 {
         if registry.entries.contains(where: \.hasOwnersInChanges) { return 5 }
         return registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1

@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // `record.seen` is the number of system records (changes to topics and members) that the writer had written
-        // before this record. This node accepted the record, so it must have received all of those system records.
-        // Count them as received, even if some are damaged now.
+        // `record.seen` counts the system records (topic and membership changes) that the same writer wrote before this
+        // record. A node accepts a record only after it has received those. So count them as received, even if some
+        // have since been damaged.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -138,8 +138,8 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // Deleting a topic drops its index, so a topic with an index still exists. The registry needs to be checked
-        // only if there is no index.
+        // Look for the index first, to save a registry lookup. If the index exists, so does the topic, because deleting
+        // a topic drops its index.
         if let topic = topics.position(of: key) {
             let isNew = topics[valueAt: topic].append(
                 message, of: record, sequence: sequence, segment: number, position: position, size: size,
@@ -204,8 +204,8 @@ extension Log {
         if let name { dropEnded(name) }
     }
 
-    /// Drops the indexes of a topic's deleted generations. A topic gets a new generation each time it is deleted and
-    /// created again.
+    /// Drops the indexes of deleted topics with this name. A name can be deleted and created many times; each such
+    /// topic is one generation.
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
@@ -227,8 +227,8 @@ extension Log {
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
     }
 
-    /// Skips a range of journal positions whose records no longer exist on any node. The journal then continues after
-    /// the range.
+    /// Marks a range of journal positions as received, although their records no longer exist on any node. This lets
+    /// replication continue past the range.
     package mutating func skip(_ run: AbsentRange) {
         vector.advance(run.origin, run.slot, to: run.to)
         epochs.observe(run.origin, at: .zero)

@@ -24,8 +24,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. A ring buffer alone does not prove that a topic is a memory topic, so also ask the
-            // registry. A disk topic can have a ring buffer if another node created a memory topic with the same name.
+            // Skip memory topics. Check the registry as well as the ring buffer: a disk topic can also have a ring
+            // buffer, if another node created a memory topic with the same name.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue
             }

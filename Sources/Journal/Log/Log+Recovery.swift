@@ -3,12 +3,11 @@ import Model
 extension Log {
     /// Opens a log. Creates one if the directory is empty.
     ///
-    /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
-    /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
+    /// After a clean ``close()``, this loads the saved indexes. Otherwise it rebuilds them by reading every segment. It
+    /// skips damaged parts, and truncates an unfinished write at the end.
     ///
-    /// - Parameter now: the current time. If it is given, ``Recovered/recent`` omits messages that are older than the
-    ///   duplicate window. Their age is measured from the newest message whose time is at or before `now`. Pass nil to
-    ///   keep messages of any age.
+    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to one duplicate window of messages. The
+    ///   window ends at the newest message that is not in the future. Pass nil to keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -25,7 +24,8 @@ struct Recovery {
     /// The location up to which the log is known to be durable, according to the checkpoint and the valid batch
     /// headers.
     var durable = LogLocation.start
-    /// The local sequence number of the last record before the most recently found damage; nil if no damage was found.
+    /// The local sequence number of the last intact record before the latest damage. Nil if no damage has been found so
+    /// far.
     var holeAfter: UInt64?
     /// The local sequence number of the last record that was read from a segment.
     var readThrough: UInt64 = 0
@@ -118,8 +118,8 @@ struct Recovery {
         }
     }
 
-    /// Finds how far the log is known to be synced. Each batch header stores the synced location at the time the batch
-    /// was written. That location only moves forward, so only the newest segment with a batch needs to be read.
+    /// Finds how far the log is known to be synced. Each batch header records how far the log was synced when the batch
+    /// was written. That point only moves forward, so it is enough to read the newest segment that contains a batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -142,9 +142,8 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the duplicate window back from the newest message, not from `now`. If the clock has jumped ahead,
-            // messages published just before the restart would otherwise seem too old, and their ids would be
-            // discarded.
+            // End the duplicate window at the newest message rather than at `now`. Otherwise, a forward jump of the
+            // clock would discard the ids of messages published just before the restart.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

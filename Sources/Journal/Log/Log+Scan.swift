@@ -3,7 +3,7 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// For each slot (a hash bucket of topics), the journal position that the scan has reached.
+    /// The journal position that the scan has reached in each slot. A slot is a hash bucket of topics.
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?
@@ -14,16 +14,16 @@ extension Log {
     /// stopped.
     static let scanBudget = 1 << 20
 
-    /// Reads the records that one origin (one process of a node) wrote, in log order. The result also lists the ranges
-    /// of journal positions whose records no longer exist.
+    /// Reads the records written by one node process (origin), in log order. The result also lists the journal
+    /// positions whose records no longer exist.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
         try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
             try SegmentStep(of: segment, at: position, length: length, in: storage)
         }
     }
 
-    /// Like ``scan(_:)``, but reads from `buffer` instead of the disk, and stops where the buffer ends. If the buffer
-    /// lacks the first bytes that the scan needs, returns a ticket for reading them from disk.
+    /// Like ``scan(_:)``, but reads from `buffer` instead of the disk, and stops at the end of the buffer. If the
+    /// scan's starting point is not in the buffer, returns a ticket that describes the disk read it needs.
     package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
         var ticket: ScanTicket?
         var hasStarted = false
@@ -86,8 +86,8 @@ extension Log {
             budget -= max(1, step.bytes.count)
             for each in step.found {
                 if case .damage(let range) = each, repairs.isEnabled, !segment.isKnownDamaged(range) {
-                    // Stop at newly found damage. Until the segment has been examined, the scan must not report the
-                    // damaged records as permanently missing.
+                    // Stop at newly found damage. The damaged records may be repairable, so the scan must not report
+                    // them as permanently missing yet.
                     (progress.suspect, progress.chunk.isHeldUp) = (segment.number, true)
                     return false
                 }
@@ -121,9 +121,9 @@ extension Log {
         }
     }
 
-    /// Adds a record to the chunk. If earlier positions are missing, reports them as absent first.
+    /// Adds a record to the scan's result. If the log lacks records that precede it, first reports those as absent.
     ///
-    /// Returns false if the scan must stop: the chunk is full, the requested range has ended, or earlier records are
+    /// Returns false if the scan must stop: the result is full, the requested range has ended, or earlier records are
     /// awaiting repair.
     private func addRecord(
         _ sequenced: Sequenced, of scan: JournalRead, into progress: inout ScanProgress, left: inout Int
@@ -143,9 +143,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // The chunk goes to a peer. Before the peer accepts a record, it needs the earlier system records (changes
-            // to topics and members) of the same writer. If this log no longer has some of them, report them as absent
-            // first, so that the peer does not wait for them.
+            // The peer will not accept this record until it has the same writer's earlier system records (topic and
+            // membership changes). Report any that this log no longer has as absent, so that the peer does not wait for
+            // them.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -157,8 +157,8 @@ extension Log {
         return true
     }
 
-    /// Marks the records up to `position` as absent in the chunk, because this log no longer has them. If some of those
-    /// records may still be repaired, adds nothing and returns false.
+    /// Adds a note to the scan's result that this log no longer has the records up to `position`. If any of them may
+    /// still be repaired, adds nothing and returns false.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {
@@ -189,7 +189,7 @@ extension Log {
 }
 
 extension Segment {
-    /// Whether a range lies within a range that is already known to be damaged.
+    /// Whether `range` lies entirely within known damage.
     func isKnownDamaged(_ range: Range<Int>) -> Bool {
         holes.contains { $0.lowerBound <= range.lowerBound && range.upperBound <= $0.upperBound }
     }

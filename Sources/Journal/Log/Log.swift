@@ -12,14 +12,14 @@ package struct Log: Sendable {
     var segments = Segments()
     var topics: MessageIndexes
     var cache = RecordCache()
-    /// Tells where in the log to start reading to find the recent message ids, so that a restart does not have to read
-    /// the whole log.
+    /// Says where in the log the recent message ids begin, so that a restart can load them without reading the whole
+    /// log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage: RingUsage
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
-    /// The position of the last appended record in each journal. A journal is the sequence of records that one node
-    /// process wrote for one group of topics.
+    /// The position of the last appended record in each journal. Each node process writes one journal (a numbered
+    /// sequence of records) per group of topics.
     package internal(set) var vector = VersionVector()
     var epochs = Epochs()
     /// The local sequence number of the last appended record.

@@ -21,9 +21,8 @@ package struct LogSettings: Sendable {
     package var recentLimit = 1_000_000
     /// A closed segment is rewritten when at least this fraction of its bytes is no longer retained. Default 0.75.
     package var rewriteShare = 0.75
-    /// How long the log remembers the last offsets of an epoch (one run of a node) that has ended. The time counts from
-    /// the epoch's last record. The offsets stay longer if any message of that epoch is still retained. Default 90
-    /// days.
+    /// How long the log remembers the last offsets that an exited node process wrote, counted from that process's last
+    /// record. The offsets are also kept for as long as any of the process's messages is retained. Default 90 days.
     package var epochMemory: Duration = .seconds(90 * 86_400)
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
     /// no reserve.

@@ -17,12 +17,12 @@ package struct Recovered: Sendable {
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
     /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
-    /// The unfinished write that was cut off the end of the log. It starts at the first damaged batch after the last
-    /// known sync.
+    /// The unfinished write that was cut off the end of the log. The cut is at the first damaged batch that is not
+    /// known to have been synced.
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []
-    /// For each node, the highest epoch that the log has removed from its indexes.
+    /// For each node, the newest epoch (process lifetime) that the log has removed from its indexes.
     package var forgotten: [NodeID: Epoch] = [:]
     /// The number of records in the log.
     package var records = 0

@@ -24,8 +24,8 @@ extension Recovery {
             isRewritten = true
         case .valid(let previous):
             markTruncated(before: previous)
-            // A power failure can leave this segment on disk but lose the end of the previous segment. In that case,
-            // discard this segment: the log ends with the previous one.
+            // After a power failure, this segment may exist although the end of the previous segment was lost. If so,
+            // discard this segment and end the log at the previous one.
             guard
                 isDurable(firstSequence, SegmentFormat.headerSize - 1) || previous == .start
                     || previous == log.segments.end
@@ -37,8 +37,8 @@ extension Recovery {
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:
-            // A segment created just before a power failure may have no header yet, and is discarded. But if the header
-            // was synced, its absence means that the file is damaged. In that case, read the rest of the file.
+            // The header is missing or invalid. If it was never synced, a power failure interrupted the segment's
+            // creation: discard the segment. If it was synced, the file is damaged: read the rest of it.
             guard isDurable(firstSequence, SegmentFormat.headerSize - 1) else {
                 recovered.truncated = LogHole(file: name, from: 0, to: bytes.count)
                 log.segments.append(firstSequence: firstSequence, size: 0)
@@ -61,8 +61,8 @@ extension Recovery {
         return isWhole
     }
 
-    /// Checks whether the previous segment's file was truncated. `location` comes from the current segment's header and
-    /// says where that file should end. If the file is shorter, marks the missing bytes as damaged.
+    /// If the previous segment's file is shorter than it should be, marks the missing bytes as damaged. `location` is
+    /// the expected end of that file, taken from the current segment's header.
     private mutating func markTruncated(before location: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == location.segment,
             !last.isRewritten, last.size < location.length, isDurable(location.segment, location.length - 1)

@@ -1,4 +1,4 @@
-/// The reason why the head of an HTTP/1 request is invalid, and the status of the response.
+/// The reason why the request line or headers of an HTTP/1 request are invalid. Also determines the response status.
 package enum RequestProblem: Error, Equatable, Sendable, CustomStringConvertible {
     /// The head is malformed.
     case head(HeadError)

@@ -4,8 +4,8 @@ import Model
 package struct BackupFile: Sendable, Equatable {
     /// The file's name in the data directory.
     package let name: String
-    /// The name of a hard link to the file. The link keeps the content on disk until the backup ends, even if the file
-    /// is deleted or replaced.
+    /// The name of a hard link to the file. The link keeps the content on disk until the backup ends, even if the
+    /// original file is deleted or replaced.
     package let link: String
     /// The size of the file in bytes.
     package let size: Int
@@ -22,8 +22,8 @@ extension Log {
     /// The name prefix of the hard links. Links left by an earlier process are deleted at startup.
     static let backupPrefix = "backup-"
 
-    /// Starts a backup of everything appended so far, and returns the backup's files. First closes the active segment
-    /// and syncs the log, so that these files no longer change.
+    /// Starts a backup of everything appended so far, and returns the files to back up. The active segment is closed
+    /// and synced first, so that the returned files no longer change.
     ///
     /// No data is copied. Each file gets a hard link, which preserves the content even if compaction or a repair
     /// replaces the file.

@@ -1,10 +1,10 @@
 import Model
 
-/// The indexes that a log saves on a clean shutdown, so that the next startup need not read every record.
+/// A file in which the log saves its indexes on a clean shutdown, so that the next startup need not read every record.
 ///
-/// The file is valid only as long as the checkpoint and the segments are unchanged, so the log deletes the file before
-/// it changes anything. If the file is damaged or outdated, the log reads the segments instead. The file is not synced,
-/// because its checksums show whether it is complete.
+/// Any change to the checkpoint or the segments would make the file stale, so the log deletes it before the first
+/// change. If the file is damaged or stale, the log reads the segments instead. The file needs no fsync: a partial
+/// write fails the checksums.
 enum IndexFile {
     static let name = "index.roost"
     private static let magic: [UInt8] = Array("ROOSTIDX".utf8)
@@ -28,7 +28,7 @@ enum IndexFile {
             size = try storage.size(of: name)
         }
 
-        /// Returns the content of the next part; nil if the part is damaged, is missing or has a different format
+        /// Returns the content of the next part. Returns nil if the part is damaged, missing or in another format
         /// version.
         mutating func next() throws(StorageError) -> ByteReader? {
             let header = try storage.read(name, at: position, count: headerSize)
@@ -99,7 +99,8 @@ extension Log {
 }
 
 extension Recovery {
-    /// Loads the indexes that a clean shutdown saved. Returns false if the segments must be read.
+    /// Loads the indexes that were saved at the last clean shutdown. Returns false if they are unusable and must be
+    /// rebuilt from the segments.
     mutating func restoreIndexes(_ names: [String]) throws(LogError) -> Bool {
         guard names.contains(IndexFile.name) else { return false }
         let restored: Log?

@@ -6,7 +6,7 @@ package struct CompactionProgress: Sendable {
     package private(set) var checkpoint: String?
     /// The last local sequence number that the newest checkpoint covers.
     package private(set) var checkpointed: UInt64 = 0
-    /// The current content of the file that stores the length of each closed segment.
+    /// The length of each closed segment, as currently recorded on disk.
     var lengths = SegmentLengths()
 
     package init() {}

@@ -3,11 +3,11 @@ import Model
 /// A compaction job: the writes and syncs that must finish before segments are deleted or replaced. Any thread can
 /// perform the job while the log is in use.
 package struct CompactionTicket: Sendable {
-    /// The checkpoint to write, and the log sync that must finish first. Without that sync, a crash could lose records
-    /// that the checkpoint lists as stored.
+    /// The checkpoint to write, and a log sync that must finish first. Otherwise, after a crash, the checkpoint could
+    /// refer to records that never reached the disk.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
-    /// The new content of the file that stores the segment lengths. The file is written only if this value differs from
-    /// `knownLengths`, the file's current content.
+    /// The segment lengths to save. They are written to disk only if they differ from `knownLengths`, the lengths saved
+    /// previously.
     let lengths: SegmentLengths
     let knownLengths: SegmentLengths
     let dead: [UInt32]
@@ -50,8 +50,8 @@ package struct CompactionTicket: Sendable {
             case nil: break
             }
         } catch StorageError.full {
-            // The disk is too full for the rewrite. Do not throw, so that the compaction still deletes the segments
-            // that hold no retained messages. That may free enough space for the next attempt.
+            // The disk is too full to rewrite the segment. Do not throw: compaction must go on to delete the segments
+            // that are no longer needed, which may free enough space for the next attempt.
             outcome.lacksRoom = true
         }
     }

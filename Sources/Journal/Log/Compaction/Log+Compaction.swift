@@ -1,9 +1,9 @@
 import Model
 
-// Compaction frees the disk space of dead records. A record is dead if the log no longer retains it.
+// Compaction frees the disk space of dead records: those that the log no longer retains.
 //
-// First the log decides what is dead, without disk access. It lists the necessary file writes and syncs in a
-// `CompactionTicket`. Another thread then does that work while the log stays in use.
+// It has two steps. First, the log finds the dead records without disk access, and lists the necessary writes and syncs
+// in a `CompactionTicket`. Then another thread performs those writes and syncs while the log stays in use.
 
 extension Log {
     /// Applies all retention limits, deletes segments without live records, and rewrites a segment that is mostly dead.
@@ -16,10 +16,10 @@ extension Log {
         return done
     }
 
-    /// Starts a compaction and applies the retention limits. If files must be written, returns a ticket that describes
-    /// this work. The caller performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
+    /// Starts a compaction and applies the retention limits. If files must be written, returns that work as a ticket.
+    /// Perform the ticket on any thread, then pass its outcome to ``completeCompaction(_:)``.
     ///
-    /// On a full disk the whole compaction runs in this call, and no ticket is returned.
+    /// If the disk is full, this call does the whole compaction itself and returns no ticket.
     package mutating func beginCompaction(
         at now: WallTime
     ) throws(StorageError) -> (done: CompactionSummary, ticket: CompactionTicket?) {
@@ -80,9 +80,8 @@ extension Log {
             } else {
                 closed.first { isSparse(segments[$0]) }
             }
-        // Write a checkpoint whenever a segment has been closed. A segment can be deleted only after a checkpoint has
-        // saved the log's state up to the segment's last record. With the checkpoint already on disk, the deletion
-        // needs no write and works even on a full disk.
+        // Before a segment can be deleted, a checkpoint must cover all its records. Write that checkpoint as soon as
+        // the segment is closed, because the disk may be full by the time we want to delete the segment.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
         var kept = SegmentLengths()
         for number in closedSegments where !dead.contains(number) {
@@ -97,9 +96,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // The compaction will sync the directory, but `isDirectoryDirty` must stay set here (`nextSync()` clears it).
-        // The reason is that a regular sync can start later and still finish first. Without the flag, that sync would
-        // skip the directory. It would then report new files as durable while a crash could still lose them.
+        // Use `syncTicket()` rather than `nextSync()`, which would clear `isDirectoryDirty`. A regular sync may
+        // overtake this one. If it found the flag cleared, it would skip the directory and report new files as durable
+        // too early.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -157,15 +156,15 @@ extension Log {
         for key in Array(topics.keys) { topics[key]?.remove(inSegment: number, where: isDead) }
     }
 
-    /// Whether records of this segment may still be repaired. Such a segment must not be deleted or rewritten.
+    /// Whether the segment has damage that may still be repaired. If so, the segment must not be deleted or rewritten.
     private func isInRepair(_ number: UInt32) -> Bool {
         guard repairs.isEnabled else { return false }
         return repairs.suspects.contains(number)
             || repairs.damaged[number]?.missingRuns.contains { $0.state != .answered } ?? false
     }
 
-    /// Whether a segment is worth rewriting, because enough of its bytes belong to records that are no longer retained.
-    /// On a full disk, a tenth of the segment is enough.
+    /// Whether rewriting the segment would free enough space to be worthwhile. When the disk is full, freeing 10% of
+    /// the segment is enough.
     private func isSparse(_ segment: Segment) -> Bool {
         let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
         let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
@@ -202,8 +201,8 @@ extension Log {
         try completeCompaction(outcome, into: &done)
     }
 
-    /// Deletes the segments that hold no retained messages and that the last checkpoint already covers. This needs no
-    /// free disk space.
+    /// Deletes each segment that holds no retained messages, provided that the last checkpoint covers it. Works on a
+    /// full disk, because no new checkpoint is needed.
     private mutating func dropCovered() throws(StorageError) -> Int {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
         guard !covered.isEmpty else { return 0 }

@@ -6,17 +6,16 @@ package struct CompactionSummary: Sendable, Equatable {
     package var dropped = 0
     /// The number of segments that were rewritten.
     package var rewritten = 0
-    /// The old epochs that this compaction removed from the log's indexes. An epoch lasts from a node's start until
-    /// that process exits.
+    /// The old epochs that this compaction removed from the log's indexes. An epoch is one lifetime of a node's
+    /// process.
     package var forgotten: [Origin] = []
 
     package init() {}
 }
 
 extension Log {
-    /// Drops the messages that exceed a topic's retention limits, oldest first. In a disk topic, the oldest message is
-    /// the one with the earliest timestamp; ties are broken by the writer (``Origin``). In a memory topic, the oldest
-    /// message is the one that arrived first.
+    /// Drops messages, oldest first, until the topic is within its retention limits. Disk topics order messages by
+    /// timestamp, then by writer (``Origin``). Memory topics order them by arrival.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
         enforceRetention(of: definition, at: now)
@@ -70,8 +69,12 @@ extension Log {
         return done
     }
 
-    /// Removes old epochs from the indexes. An epoch lasts from a node's start until that process exits. An epoch is
-    /// removed once it has ended, none of its messages is retained, and its last record is older than `epochMemory`.
+    /// Removes old epochs from the indexes. An epoch is one lifetime of a node's process. It is removed when all of
+    /// these are true:
+    ///
+    /// - The process has exited.
+    /// - The log retains none of the epoch's messages.
+    /// - The epoch's last record is older than `epochMemory`.
     private mutating func forgetEpochs(at now: WallTime) -> [Origin] {
         let candidates = epochs.ended(before: now - settings.epochMemory)
         guard !candidates.isEmpty else { return [] }

@@ -17,7 +17,7 @@ package struct DiskReserve: Sendable {
 
     /// The target size in bytes; 0 for no reserve.
     private var size: Int
-    /// How many bytes the file holds now; less than ``size`` if the disk ran out of space.
+    /// The current size of the reserve file in bytes. Less than ``size`` if the disk ran out of space.
     private var held = 0
     /// Whether the disk is considered full. The flag stays set until there is room for the whole reserve and for new
     /// messages.
@@ -50,8 +50,8 @@ package struct DiskReserve: Sendable {
 
     /// Tries to allocate the reserve again after the disk was full.
     ///
-    /// The disk counts as full until it has room for the reserve (``size`` bytes) and the same amount again for new
-    /// messages. Until then, the log keeps a smaller reserve if there is room for one.
+    /// The disk stops counting as full once it has room for twice ``size``: half for the reserve and half for new
+    /// messages. Until then, the log keeps a smaller reserve if one fits.
     package mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShortOfSpace else { return }
         guard size >= Self.minimum else {
@@ -104,7 +104,8 @@ extension Log {
     /// The name of the file that occupies the reserved disk space. The file's content is irrelevant.
     package static let reserveFileName = DiskReserve.fileName
 
-    /// Whether the disk is full. Only records that help to free space should be written then.
+    /// Whether the disk is full. While it is, callers should append only records that free space, such as topic
+    /// deletions.
     package var isShortOfSpace: Bool { reserve.isShortOfSpace }
 
     /// Appends like ``append(_:)``, but may use the disk reserve. Use it for records that let the log free space.

@@ -1,7 +1,7 @@
 import Model
 
-/// A location in the log: a segment and a byte position in the segment's file. `segment` is the segment's first local
-/// sequence number, and `length` is the byte position.
+/// A location in the log. `segment` identifies a segment file by its first local sequence number, and `length` is the
+/// byte offset in that file.
 package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let segment: UInt64
     package let length: Int

@@ -2,9 +2,11 @@ import Model
 
 /// The lengths of the closed segments, stored in a small file.
 ///
-/// Recovery uses this file to detect segments that are missing or truncated. Segment headers are not enough, because a
-/// rewritten segment no longer records where the previous segment ends. Recovery checks the lengths of only those
-/// segments that the file lists.
+/// Recovery uses this file to detect missing or truncated segments. It does not check the length of a segment that the
+/// file does not list.
+///
+/// Segment headers cannot replace this file. A header normally records where the previous segment ends, but that
+/// information is lost when compaction rewrites the segment.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.
     var lengths: [UInt64: Int] = [:]
@@ -42,8 +44,8 @@ extension Log {
             \.number)
     }
 
-    /// Saves the lengths of the closed segments to disk. `draft` is the rewritten version of one segment, and its
-    /// length is saved in place of the old length. Call this method before `draft` replaces the old segment file.
+    /// Saves the lengths of the closed segments to disk. `draft` is a rewritten segment that is about to replace its
+    /// original. For that segment, the draft's length is saved. Call this method before the replacement.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

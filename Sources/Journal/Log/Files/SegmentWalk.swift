@@ -16,7 +16,7 @@ struct SegmentWalk {
     private let base: Int
     private var position: Int
     private var batchEnd = 0
-    /// Set when the input ends in the middle of a batch. Holds the file position and total length of that batch.
+    /// The file position and total length of a batch that the end of the input cut off, if any.
     private(set) var unfinished: (position: Int, length: Int)?
 
     /// - Parameters:

@@ -48,7 +48,7 @@ package protocol Storage: AnyObject, Sendable {
 }
 
 extension Storage {
-    /// Same as ``read(_:at:count:)``, for storages without a cache.
+    /// The default for storage without a cache: calls ``read(_:at:count:)``.
     package func readUncached(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
         try read(name, at: position, count: count)
     }

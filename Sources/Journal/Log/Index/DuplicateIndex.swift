@@ -3,13 +3,13 @@ import OrderedCollections
 
 /// Finds messages that are stored more than once in a topic, for example because a publisher retried on another node.
 ///
-/// Messages are copies of each other if they have the same ``RepeatKey`` and each follows the previous one within the
-/// duplicate window. For example, with a window of 5 minutes, messages at 12:00, 12:04 and 12:08 are three copies of
-/// one message.
+/// Two messages are copies if they have the same ``RepeatKey`` and the time between them is within the duplicate
+/// window. This is transitive: with a 5-minute window, messages at 12:00, 12:04 and 12:08 are three copies of one
+/// message.
 ///
-/// The result does not depend on the order in which the copies arrive, so all nodes agree. A late arrival can merge two
-/// groups of copies, but it never splits a group. In the example, the messages at 12:00 and 12:08 count as different
-/// messages until the one from 12:04 arrives.
+/// The final result does not depend on the order of arrival, so all nodes agree. A late arrival can merge two groups of
+/// copies, but never splits one. In the example, the 12:00 and 12:08 messages count as distinct until the 12:04 message
+/// arrives.
 struct DuplicateIndex: Sendable {
     /// One copy of a message.
     struct Copy: Sendable {
@@ -18,8 +18,8 @@ struct DuplicateIndex: Sendable {
         let offset: UInt64
         let time: HybridTime
         let origin: Origin
-        /// Whether the copy was dropped or is damaged. The index keeps such a copy only to tell whether a reader has
-        /// already seen the message.
+        /// Whether this copy was dropped or is damaged. It stays in the index because a reader may already have
+        /// received it, and must not receive the message twice.
         var isGone = false
 
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
@@ -36,13 +36,13 @@ struct DuplicateIndex: Sendable {
     private var groups: [UInt64: [Copy]] = [:]
     /// Compact storage for the common case: keys that have only ever had one copy. These keys are not in `groups`.
     private var singles = SingleCopies()
-    /// For messages that are stored more than once: maps the local sequence number of each copy to the message's key.
+    /// Maps a copy's local sequence number to its key. Contains only messages that are stored more than once.
     private var several: [UInt64: UInt64] = [:]
     /// The number of copies in `groups`.
     private var groupedCount = 0
 
-    /// The number of keys in memory, including obsolete keys that ``prune(where:)`` has not freed yet. Messages that
-    /// share a key but are too far apart in time to be duplicates are counted separately.
+    /// The number of keys in memory, including obsolete ones that ``prune(where:)`` has not freed yet. A key that is
+    /// reused after the duplicate window counts again.
     var allocatedCount: Int { max(groups.count, groupedCount - several.count) + singles.allocatedCount }
 
     /// The approximate memory used by the index, in bytes.
@@ -52,10 +52,11 @@ struct DuplicateIndex: Sendable {
         return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2
     }
 
-    /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
+    /// Adds a copy of a message. Returns the updated flags for every copy of that message, or an empty array if this is
+    /// the only copy.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because the log does
-    ///   not report when it drops a message that has no duplicates.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index cannot know this by itself,
+    ///   because it is only told about dropped messages that have duplicates.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -195,8 +196,7 @@ extension DuplicateIndex {
         }
     }
 
-    /// - Parameter origins: the origin of each partition, indexed by partition number. The origin is the node process
-    ///   that wrote the partition's messages.
+    /// - Parameter origins: for each partition number, the node process that wrote the partition's messages.
     init(from reader: inout ByteReader, origins: [Origin]) throws(FormatError) {
         singles = try SingleCopies(from: &reader, partitions: origins.count)
         let count = try reader.count(upTo: reader.remaining)
@@ -226,8 +226,8 @@ private struct SingleCopies: Sendable {
     private var keys = HashList()
     /// The copies, in the same order as `keys`. A removed copy stays here and is marked as gone.
     private var copies = PackedList<Row>()
-    /// The origins of the copies. Each row stores only an index into this set, because an index is much smaller than an
-    /// origin.
+    /// The distinct writers (origins) of the copies. To save memory, each copy stores an index into this set instead of
+    /// a whole `Origin`.
     private var origins = OrderedSet<Origin>()
 
     private struct Row: Packable {

@@ -48,16 +48,16 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The positions in `columns` of the fields that entries are searched by. A search skips a whole ``PackedBlock`` if
-    /// the wanted value is outside the block's range for that column.
+    /// The indices in `columns` of the searchable fields. A search skips a whole ``PackedBlock`` if the wanted value is
+    /// outside the block's range for that field.
     enum Column {
         static let expiry = 4
         static let segment = 5
         static let flags = 9
     }
 
-    /// The ranges that an entry's columns must be in when the entry is read from a file. Only the sequence number, the
-    /// offset, and the 32-bit and 8-bit fields are checked.
+    /// The valid range of each column, checked when an entry is read from a file. The time and the expiry can have any
+    /// value.
     package static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

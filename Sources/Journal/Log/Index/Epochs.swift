@@ -1,12 +1,11 @@
 import Model
 
-/// Tracks the epochs of each node. An epoch lasts from a node's start until that process exits. Some time after an
-/// epoch has ended and its messages are gone, the log removes the epoch from its indexes. The epoch is then called
-/// *forgotten*.
+/// Tracks the epochs of each node. An epoch is one lifetime of a node's process. Some time after the process has exited
+/// and its messages have been dropped, the log *forgets* the epoch: it removes the epoch from its indexes.
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
-    /// The time of the newest record of each origin.
+    /// For each node process (origin), the time of the newest record that it wrote.
     package private(set) var lastTimes: [Origin: HybridTime] = [:]
     /// For each node, the newest epoch that has been removed from the log's indexes.
     package private(set) var forgotten: [NodeID: Epoch]
@@ -15,7 +14,7 @@ package struct Epochs: Sendable {
         self.forgotten = forgotten
     }
 
-    /// Updates the time of the origin's last record, and the newest epoch of the origin's node. Call it for every
+    /// Notes that `origin` wrote a record at `time`, and updates the newest known epoch of that node. Call it for every
     /// record.
     package mutating func observe(_ origin: Origin, at time: HybridTime) {
         if let index = lastTimes.index(forKey: origin) {
@@ -26,8 +25,8 @@ package struct Epochs: Sendable {
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
-    /// Returns the epochs that have ended and have no record at or after `oldest`, in no particular order. An epoch has
-    /// ended if its node has restarted and so begun a newer epoch.
+    /// Returns the ended epochs whose last record is older than `oldest`, in no particular order. An epoch counts as
+    /// ended once the same node has started a newer one.
     package func ended(before oldest: WallTime) -> [Origin] {
         lastTimes.filter { origin, time in
             time.wall.milliseconds < oldest.milliseconds && newest[origin.node].map { origin.epoch < $0 } ?? false

@@ -37,8 +37,8 @@ struct HashList: Sendable {
 
     private var isOverfull: Bool { all.count > (slots.isEmpty ? Self.searchedCount : slots.count / 4 * 3) }
 
-    /// The slot of the hash table that refers to the value. If the value is not in the list, the free slot where it
-    /// would go.
+    /// Returns the value's slot in the hash table. If the value is absent, returns the free slot where it would be
+    /// inserted.
     private func slot(for value: UInt64) -> Int {
         let mask = slots.count - 1
         var slot = Int(truncatingIfNeeded: value) & mask

@@ -1,19 +1,17 @@
 import Model
 
-/// Says which topic owners are stopped because the log's index has reached its memory limit. The topics of a stopped
-/// owner refuse new messages.
+/// Says whose topics must refuse new messages because the log's index has reached its memory limit.
 package enum IndexShortage: Equatable, Sendable {
     /// The index has room.
     case nobody
     case owners(Set<String>)
     case everybody
 
-    /// Decides which owners to stop when the index is above `limit`. `usage` is the index memory of each owner. All
-    /// numbers are bytes.
+    /// Decides whose topics must refuse new messages when the index exceeds `limit`. `usage` is the index memory of
+    /// each topic owner. Both are in bytes.
     ///
-    /// Owners who use little memory may continue, and share a reserve above the limit (see
-    /// `reserve(beyond:forUserWith:)`). They are stopped too when the reserve is used up. The largest owner alone
-    /// cannot cause this, however far it has exceeded the limit.
+    /// Heavy users of the index are blocked at once. Light users may continue until they have used up a shared reserve
+    /// above the limit (see `reserve(beyond:forUserWith:)`). The heaviest user cannot exhaust that reserve alone.
     package init(usage: [String: Int], limit: Int) {
         let (total, largest) = (usage.values.reduce(0, +), usage.values.max() ?? 0)
         if min(total - limit, total - largest) > reserve(beyond: limit, forUserWith: 0) {
@@ -35,10 +33,10 @@ package enum IndexShortage: Equatable, Sendable {
     }
 }
 
-/// Compares the memory of a log's index with a limit.
+/// Checks a log's index against a memory limit.
 ///
-/// Measuring is slow, because it visits every topic. So the next measurement waits until the log has appended enough
-/// records that the index could have reached the limit.
+/// Measuring the index is slow, because it visits every topic. After each measurement, the budget therefore estimates
+/// how many more records fit, and measures again once that many have been appended.
 package struct IndexBudget: Sendable {
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -48,10 +46,12 @@ package struct IndexBudget: Sendable {
     private var nextMeasurement: UInt64 = 0
     private var shortage = IndexShortage.nobody
 
-    /// - Parameter limit: the memory limit of the index in bytes. The reserve for small owners comes on top of it.
+    /// - Parameter limit: the memory limit of the index in bytes. Topic owners who use little memory may exceed it by a
+    ///   shared reserve.
     package init(limit: Int) { self.limit = limit }
 
-    /// Measures the index if a measurement is due. Returns the new shortage, or nil if the shortage has not changed.
+    /// Measures the index if a measurement is due. Returns whose topics must now refuse messages, or nil if that has
+    /// not changed.
     ///
     /// - Parameter mayHaveShrunk: whether retention limits were applied since the last call.
     package mutating func update(from log: Log, mayHaveShrunk: Bool) -> IndexShortage? {

@@ -23,8 +23,8 @@ struct MessageIDTimeIndex: Sendable {
         if marks.count > Self.limit, let oldest = marks.keys.min() { marks[oldest] = nil }
     }
 
-    /// Returns the local sequence number from which the log must be read to find all indexed messages since `time`.
-    /// Returns nil if there are no such messages. Pass nil as `time` to find all indexed messages, however old.
+    /// Returns the local sequence number at which to start reading the log in order to see every indexed message since
+    /// `time`. Returns nil if there are none. A nil `time` means since the beginning.
     func start(since time: WallTime?) -> UInt64? {
         let oldest = time.map { $0.milliseconds / Self.interval } ?? .min
         return marks.filter { $0.key >= oldest }.values.min()

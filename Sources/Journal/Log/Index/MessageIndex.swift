@@ -9,8 +9,8 @@ package struct MessageIndex: Sendable {
     package private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Rarely used fields. To save memory, topics start out sharing one `Extras` value, which comes from
-    /// ``MessageIndexes/empty``. A topic gets its own copy when it first changes one of the fields.
+    /// Rarely used fields. To save memory, all topics share one copy-on-write instance until they change a field. The
+    /// shared instance comes from ``MessageIndexes/empty``.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
@@ -55,7 +55,8 @@ package struct MessageIndex: Sendable {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
-    /// Creates the index that results from adding one message to `empty`. The message has no id and no time to live.
+    /// Creates an index that holds a single message, starting from the `empty` index. The message must have no id and
+    /// no time to live.
     init(only entry: Entry, in partition: Partition, empty: MessageIndex) {
         self = empty
         var index = PartitionIndex(partition: partition)
@@ -65,17 +66,18 @@ package struct MessageIndex: Sendable {
         bytes = UInt64(entry.payloadSize)
     }
 
-    /// The inverse of ``init(only:in:empty:)``. Returns nil if the index holds any information besides one message.
+    /// Returns the index's only message; the inverse of ``init(only:in:empty:)``. Returns nil if the index cannot be
+    /// rebuilt from that message alone.
     func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
         guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
     }
 
-    /// Appends a message to the ring buffer and drops the oldest messages while the buffer is over its limit. Returns
-    /// whether the message is new, and by how many bytes the ring grew.
+    /// Appends a message to the ring buffer, then drops the oldest messages until the buffer is within its limits.
+    /// Returns whether the message is new, and the change in the buffer's size in bytes.
     ///
-    /// - Parameter dropped: receives the entry of each dropped message that was stored on disk. A memory topic can have
-    ///   such messages if two nodes created the topic at the same time, one as a memory topic and one as a disk topic.
+    /// - Parameter dropped: receives the entries of any on-disk messages that were dropped. A memory topic can have
+    ///   on-disk messages if another node concurrently created the same topic as a disk topic.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -118,8 +120,8 @@ package struct MessageIndex: Sendable {
             let cost = dropFirstArrived(into: &dropped)
             if cost > 0 { return cost }
         }
-        // The message is in the ring buffer but not in the index. This happens if a memory topic has become a disk
-        // topic, and retention has then dropped the message.
+        // The ring buffer's oldest message is no longer in the index. This happens when retention drops the message
+        // after the topic has changed from a memory topic to a disk topic.
         return extras.value.ring!.removeFirst().cost
     }
 
@@ -165,8 +167,8 @@ package struct MessageIndex: Sendable {
         bytes += UInt64(entry.payloadSize)
         if message.expiry != nil { extras.value.expiring += 1 }
         if let key = message.key, let head = RowHead(record) {
-            // The message is a version of a table row, so it skips the duplicate check below. The revision decides
-            // which version is visible.
+            // Table rows skip the duplicate check below. Instead, the revision number decides which version of a row is
+            // visible.
             let superseded = extras.value.rows.merge(
                 head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
             if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
@@ -236,8 +238,8 @@ package struct MessageIndex: Sendable {
         return entry
     }
 
-    /// Updates the `damaged` flag of every message in a segment. The flag is set if the message is in a damaged byte
-    /// range, and cleared otherwise. Returns the newly marked entries and the newly cleared entries.
+    /// Sets the `damaged` flag on the segment's messages that lie in a damaged byte range, and clears it on the rest.
+    /// Returns the entries whose flag was set and those whose flag was cleared.
     mutating func markDamaged(
         inSegment segment: UInt32, _ ranges: [Range<Int>]
     ) -> (damaged: [Entry], whole: [Entry]) {
@@ -279,8 +281,8 @@ package struct MessageIndex: Sendable {
         return true
     }
 
-    /// Puts a repaired message back into the duplicate index. Clears the message's duplicate flags if the index no
-    /// longer tracks any duplicates of it.
+    /// Puts a repaired message back into the duplicate index. If the message no longer has duplicates, clears its
+    /// duplicate flags.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
@@ -305,14 +307,16 @@ package struct MessageIndex: Sendable {
         return partitions[number][index]
     }
 
-    /// Drops the oldest message as long as `isExcessive` returns true. Messages are ordered by time, then by origin.
+    /// Drops messages, oldest first, while `isExcessive` returns true. Messages with the same time are ordered by
+    /// origin.
     package mutating func dropOldest(into dropped: inout [Entry], while isExcessive: (MessageIndex, Entry) -> Bool) {
         while let number = oldestPartition(), isExcessive(self, partitions[number][0]) {
             dropFirst(of: number, into: &dropped)
         }
     }
 
-    /// Finds the retained message that arrived first on this node, and returns the number of its partition.
+    /// Returns the number of the partition that holds the earliest message to arrive on this node. Only retained
+    /// messages count.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -375,8 +379,7 @@ package struct MessageIndex: Sendable {
         }
     }
 
-    /// Removes and returns old versions of rows. An old version is removed only if the version that replaced it is
-    /// durable.
+    /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable.
     mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
         var sequences: [Int: Set<UInt64>] = [:]
         for location in extras.value.rows.removeSuperseded(durable: through, of: count) {
@@ -401,10 +404,10 @@ package struct MessageIndex: Sendable {
         return (location.partition, partitions[location.partition][index])
     }
 
-    /// Returns the missing offsets in a range as gaps, each with a reason.
+    /// Returns the ranges of missing offsets between `from` and `to`, each with the reason why it is missing.
     ///
-    /// If the topic is a table, a missing offset counts as a gap only if its message was lost to damage. The other
-    /// missing offsets belong to old versions of rows, which readers do not need.
+    /// For a table, returns only the ranges that were lost to damage. Other missing offsets are old versions of rows,
+    /// which readers do not need.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }

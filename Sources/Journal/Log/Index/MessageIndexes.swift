@@ -5,8 +5,7 @@ import Model
 /// A node can have a great number of topics that never got a second message. The index of such a topic is stored as a
 /// ``SingleMessage``, which takes a quarter of the memory. Callers always see a ``MessageIndex``.
 package struct MessageIndexes: Sequence, Sendable {
-    /// The index that every disk topic starts with. To save memory, all topics share it until their first change (copy
-    /// on write).
+    /// The initial, empty index of a disk topic. It is copy-on-write, so topics share its memory until they change it.
     package let empty: MessageIndex
     // Each topic is either in `singles` or in `full`, never in both.
     private var singles = CompactDictionary<TopicGeneration, SingleMessage>()
@@ -17,10 +16,11 @@ package struct MessageIndexes: Sequence, Sendable {
     var keys: [TopicGeneration] { full.keys + singles.keys }
     var values: some Sequence<MessageIndex> { lazy.map(\.value) }
 
-    /// The topics in which compaction has work to do. A single message never needs such work.
+    /// The topics in which compaction has work to do. Topics stored as a ``SingleMessage`` never need compaction, so
+    /// they are not checked.
     package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
-    /// The approximate memory of each topic's index, in bytes. The compact indexes of single messages are left out.
+    /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.
     package var byteCounts: [(topic: TopicName, bytes: Int)] { full.map { ($0.key.name, $0.value.byteCount) } }
 
     package func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
@@ -48,11 +48,11 @@ package struct MessageIndexes: Sequence, Sendable {
         }
     }
 
-    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. Any change that does not
-    /// go through that subscript invalidates the position.
+    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. Modifying this collection
+    /// in any other way invalidates the position.
     ///
-    /// If the topic has the compact index of a single message, this method converts it to the full form, which uses
-    /// more memory. So call the method only for a topic that is likely to grow.
+    /// Call this only for a topic that is likely to grow: it expands a compact ``SingleMessage`` into a full index,
+    /// which uses more memory.
     package mutating func position(of key: TopicGeneration) -> Int? {
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }

@@ -10,11 +10,11 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with its range of element numbers. An element's number is its index plus
-    /// `packed.lowerBound`. Unlike the index, the number stays the same when the first element of the list is removed.
+    /// The compressed blocks, each with the range of element numbers that it holds. An element's number is its index
+    /// plus `packed.lowerBound`, so removing the first element does not renumber the rest.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
-    /// The element numbers of the list's compressed elements. Elements removed from the front of the list are outside
-    /// this range, although the first block may still store them.
+    /// The range of element numbers that are stored in compressed form. Excludes elements that were removed from the
+    /// front of the list, even if the first block still stores them.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
     private var tail = SmallArray<Element>()
@@ -51,8 +51,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     package mutating func append(_ element: Element) {
         tail.append(element)
-        // New elements wait uncompressed in the tail. A short list compresses them early, to save memory. A long list
-        // waits until they fill a whole block, to save time.
+        // New elements collect uncompressed in `tail`. In a short list, compress them early to save memory. In a long
+        // list, wait for a whole block to save time.
         if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
     }
 

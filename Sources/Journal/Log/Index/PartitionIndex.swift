@@ -1,15 +1,14 @@
 import Model
 
-/// The retained messages of one partition. A partition holds the messages that one node process wrote to one topic.
-/// Their offsets, local sequence numbers and times all ascend.
+/// The retained messages of one partition. A partition holds the messages that one node process wrote to one topic. The
+/// messages are in ascending order by offset, by local sequence number and by time.
 struct PartitionIndex: Sendable {
     let partition: Partition
     /// The last known offset, even if its message is no longer retained.
     private(set) var head: UInt64
     private(set) var lastTime: HybridTime
     private(set) var lastSequence: UInt64
-    /// This node has no messages at or below this offset. Either retention dropped them, or they come before the first
-    /// message that this node received.
+    /// This node has no messages at or below this offset: it has either dropped them or never received them.
     private(set) var droppedThrough: UInt64
     /// The local sequence number of the last message that retention dropped.
     private(set) var droppedSequence: UInt64 = 0
@@ -30,8 +29,8 @@ struct PartitionIndex: Sendable {
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
-    /// The partition's only entry. The value is nil if the index cannot be rebuilt from one entry alone, for example
-    /// because it has more entries or has dropped some.
+    /// The partition's only entry. Nil if that entry alone is not enough to rebuild the index, for example because
+    /// earlier entries were dropped. Also nil if there are several entries.
     var onlyEntry: Entry? {
         guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
         let entry = storage[0]
@@ -51,8 +50,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on that order. A new entry can be out of order if it is a
-        // duplicate: it may have taken the timestamp of the original message, which another node wrote earlier.
+        // Keep the times in ascending order, because searches depend on it. A duplicate message can arrive with an
+        // earlier time, because it inherits the timestamp of the original that another node wrote.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -153,7 +152,8 @@ struct PartitionIndex: Sendable {
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // `hasCopies` is the lowest flag, and does not hide an entry.
+                // Checks that no entry has a flag other than `hasCopies`, which is the lowest bit and does not hide an
+                // entry.
                 block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
             },

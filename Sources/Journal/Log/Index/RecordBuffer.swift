@@ -9,8 +9,8 @@ struct RecordBuffer: Sendable {
     // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.
     private var storage = Deque<(sequence: UInt64, record: Record)>()
     private(set) var bytes = 0
-    /// If this is the ring buffer of a memory topic: the user who owns the topic. The buffer counts towards that user's
-    /// memory usage in ``RingUsage``.
+    /// The user who owns the topic, if this is the ring buffer of a memory topic. ``RingUsage`` charges the buffer's
+    /// memory to this user.
     let owner: String
 
     init(owner: String = "") { self.owner = owner }

@@ -1,12 +1,14 @@
 import DequeModule
 
-/// Tracks the memory used by the ring buffers of all memory topics, and chooses the message to drop when their total
-/// size exceeds the limit.
+/// Tracks the memory used by the ring buffers of all memory topics, and chooses which message to drop when the total
+/// exceeds the limit.
 ///
-/// Memory is counted per topic owner. If the owner who uses the most memory uses more than an eighth of the limit, that
-/// owner's oldest message is dropped. This stops one user from displacing the messages of all others. Otherwise the
-/// oldest message overall is dropped, so that the old messages of many idle owners cannot displace the new messages of
-/// a busy one.
+/// Memory is counted per topic owner:
+///
+/// - If the top owner uses more than an eighth of the limit, that owner's oldest message is dropped. This stops one
+///   user from pushing out everyone else's messages.
+/// - Otherwise, the oldest message overall is dropped. This stops the old messages of many idle owners from pushing out
+///   the new messages of a busy owner.
 package struct RingUsage: Sendable {
     /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
@@ -15,13 +17,13 @@ package struct RingUsage: Sendable {
         let owner: String
     }
 
-    /// The messages in the topics of one owner.
+    /// The memory usage and the messages of one topic owner.
     private struct Account: Sendable {
         var bytes = 0
-        /// Oldest first. Each of these entries is also in the list of all arrivals.
+        /// This owner's messages, oldest first. Each also appears in the shared list for all owners.
         var arrivals = Deque<Arrival>()
 
-        /// Returns the new size in bytes.
+        /// Records a new message. Returns the owner's new memory usage in bytes.
         mutating func append(_ arrival: Arrival, change: Int) -> Int {
             arrivals.append(arrival)
             bytes += change
@@ -29,13 +31,13 @@ package struct RingUsage: Sendable {
         }
     }
 
-    /// An owner is large if it uses more than the limit divided by this number.
+    /// An owner counts as large when it uses more than `limit / shares` bytes.
     private static let shares = 8
 
     private let limit: Int
-    /// Oldest first.
+    /// The messages of all owners, oldest first.
     private var arrivals = Deque<Arrival>()
-    /// Only owners who have messages have an account.
+    /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
     /// The owners who use more than `limit / shares` bytes each. The list is short: at most about ``shares`` entries.
     private var largeOwners: [String] = []

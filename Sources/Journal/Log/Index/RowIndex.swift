@@ -17,15 +17,15 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [String: Row] = [:]
-    /// The old versions that are still retained, keyed by local sequence number. `by` is the local sequence number of
-    /// the newer version that replaced the old one.
+    /// The old row versions that are still retained, keyed by local sequence number. In each value, `by` is the local
+    /// sequence number of the replacement.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
-    /// The allowed readers of each row that has a list of readers. The key is the local sequence number of the row's
-    /// newest version.
+    /// For each row with restricted access, who may read it. Keyed by the local sequence number of the row's newest
+    /// version.
     private var readersBySequence: [UInt64: RowReaders] = [:]
 
-    /// Whether some rows may be hidden from some users. Becomes true when a row version with a list of allowed readers
-    /// is added or loaded.
+    /// Whether any row may be hidden from some users. Becomes true when the index first sees a row with a list of
+    /// allowed readers.
     private(set) var isRestricted = false
 
     var isEmpty: Bool { rows.isEmpty }
@@ -42,11 +42,11 @@ struct RowIndex: Sendable {
         return !readers.include(viewer)
     }
 
-    /// Adds a version of a row. If the index already has a version of that row, the newer of the two wins, and the
-    /// method returns the location of the older one. Returns nil if the row is new.
+    /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
+    /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        // Revision 0 marks the duplicate that a retried write leaves. If the index has a newer version of the row,
-        // nobody will read the duplicate, so its list of readers must not mark the table as restricted.
+        // A retried write leaves a duplicate with revision 0. If the row already has a newer version, nobody will read
+        // that duplicate. Its list of allowed readers must then not set `isRestricted`.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
         if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {

@@ -34,17 +34,17 @@ extension Log {
         return (page, count)
     }
 
-    /// Whether message numbers from before a restart are still valid. `epoch` identifies the process that assigned
-    /// them.
+    /// Whether the message numbers that an earlier process of this node assigned are still valid. `epoch` identifies
+    /// that process.
     ///
-    /// Two conditions must hold:
+    /// Both of these must be true:
     ///
-    /// - The node has restarted only once since it assigned the numbers. A crash can lose the last messages of the log,
-    ///   and new messages then reuse their numbers. To tell old numbers from reused ones, the node must know where the
-    ///   log ended at the restart, and it knows that only for the latest restart.
-    /// - The log's indexes certainly still contain all of the topic's partitions. This matters because removing a
-    ///   partition changes the numbers at the next restart. No partition can be missing if the log has never removed an
-    ///   epoch, or if the topic is younger than `epochMemory`.
+    /// - The node has restarted only once since. A crash can lose the last messages, and their numbers are then reused.
+    ///   To detect reuse, the node needs to know where the log ended at the restart, and it remembers this only for the
+    ///   latest restart.
+    /// - None of the topic's partitions has been removed from the indexes, because a removal shifts the numbers at the
+    ///   next restart. This is guaranteed if the log has never removed an epoch, or if the topic is younger than
+    ///   `epochMemory`.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

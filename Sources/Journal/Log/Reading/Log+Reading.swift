@@ -28,8 +28,8 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
-        // Work on a local copy of the topic's index. If the read finds damaged messages, they are marked in the copy at
-        // the end, and the copy is written back.
+        // Work on a local copy of the topic's index. If the read finds damaged messages, mark them in the copy and then
+        // store it back.
         var topic = topics[key] ?? topics.empty
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // `completeOffset` means that the reader has all messages that the node wrote up to and including the
-            // partition's epoch (one run of the node). The log has removed the node's epochs up to `epoch`. So the
-            // reader can have missed removed messages only if `epoch` is later than the partition's epoch.
+            // Epochs number a node's restarts. `completeOffset` says that the reader has all of the node's messages
+            // through `partition.origin.epoch`, and the log has removed them through `epoch`. The reader may have
+            // missed some only if the log has removed more epochs than the reader has seen.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -126,11 +126,11 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may have fewer messages than requested when filling it would take too many disk reads.
+    /// Whether the page may end before its message limit, to avoid too many disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: if given, the page gets exactly this many messages, unless fewer exist or the page reaches
-    ///   its size limit first. If nil, the message limit of `read` applies.
+    /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte
+    ///   limit. Pass nil to use the message limit of `read`.
     init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil

@@ -8,8 +8,8 @@ import Model
 /// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offsets of old partitions that the log has removed from its indexes. Message numbers must still include
-    /// the messages of these partitions.
+    /// The last offset of each old partition that the log has removed from its indexes. The messages of these
+    /// partitions still count when message numbers are computed.
     private let forgotten: Cursor
 
     /// - Parameter heads: the last offset of each partition that this process has seen, including partitions that have
@@ -23,8 +23,8 @@ struct MessageNumbers {
             })
     }
 
-    /// Counts the topic's messages whose local sequence number is at most `sequence`. Messages that were dropped from
-    /// the start of a partition always count.
+    /// Counts the topic's messages up to the local sequence number `sequence`. The count includes all messages that
+    /// were dropped from the start of a partition, whatever their sequence numbers.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -40,14 +40,14 @@ struct MessageNumbers {
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped this message. `number(at:)` also counts the later dropped messages of the same
-        // partition, so subtract those.
+        // Retention has already dropped this message. `number(at:)` counts all dropped messages of the partition, so
+        // subtract those that came after this one.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
 
-    /// Returns a cursor from which a reader gets all retained messages that arrived after the local sequence number
-    /// `sequence`.
+    /// Returns a cursor positioned just after the local sequence number `sequence`. A reader that starts there gets
+    /// every retained message that arrived later.
     func cursor(at sequence: UInt64) -> Cursor {
         var cursor = Cursor()
         for partition in topic.partitions {
@@ -72,16 +72,16 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops messages by timestamp, not by arrival order. So it may have dropped a late arrival before the
-        // reader saw it. Rewind the cursor so that this message does not count as seen.
+        // Retention drops messages by timestamp, not by arrival order, so a message that arrived late may have been
+        // dropped unread. Rewind the cursor so that the message does not count as seen.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }
         return seen
     }
 
-    /// Returns the cursor without its obsolete entries. An entry is obsolete if the reader has read the whole partition
-    /// and the log has removed that partition from its indexes.
+    /// Returns `cursor` without the entries for partitions that the reader has finished and the log has since removed
+    /// from its indexes.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }

@@ -62,7 +62,7 @@ struct FrameWindow {
     private var file = ""
     private var range = 0..<0
     private var bytes: [UInt8] = []
-    /// How many times a different part of a file had to be loaded. Each time costs one disk read.
+    /// The number of disk reads so far: one for each time the window moved to another part of a file.
     private(set) var moves = 0
 
     /// Sets the window (the byte range to read from the file) so that it covers a frame. Does not read from the disk.

@@ -6,7 +6,7 @@ package struct ScanTicket: Sendable {
     let position: Int
     let scan: JournalRead
 
-    /// Reads until there are enough records for the scan, or until the limit on the bytes per scan is reached.
+    /// Reads from disk until it has enough records for the scan or reaches the scan's byte limit.
     package func perform(on storage: any Storage) throws(StorageError) -> ScanBuffer {
         var buffer = ScanBuffer(segment: segment.number, revision: segment.revision)
         var (position, length) = (position, RecordReader.windowSize)

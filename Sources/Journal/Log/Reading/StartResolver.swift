@@ -31,20 +31,18 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// If the topic is a table, a cursor that is ahead of this offset is moved back to it. Suppose that a reader gets
-    /// version 5 of a row from another node and then connects to this node, which has only version 4. This node may
-    /// send version 4, overwriting the reader's newer value. Because the cursor was moved back, the reader gets version
-    /// 5 again as soon as this node has it.
+    /// For tables, cursors are capped at this offset. Suppose that a reader gets version 5 of a row from node A, then
+    /// connects to node B, which has only version 4. B may send version 4 and overwrite the reader's newer value. With
+    /// the cap, B sends version 5 again as soon as B receives it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
-    /// Finds the topic's newest `limit` messages. Returns, for each partition, the index of the first of these
-    /// messages.
+    /// Finds the topic's newest `limit` messages. Returns the index at which they begin in each partition.
     ///
-    /// The search moves backward in rounds. A round looks `step` entries back in every partition, and compares the
-    /// times of the entries that it finds there. Only the partition with the newest of these times moves back. This
-    /// never goes too far, because every other partition has fewer than `step` entries that are newer.
+    /// The search starts at the end of every partition and works in rounds. Each round peeks `step` entries back in
+    /// every partition, then moves back only in the partition where the peeked entry is newest. This cannot overshoot:
+    /// every other partition has fewer than `step` remaining entries newer than that entry.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
@@ -69,14 +67,14 @@ struct StartResolver {
         Stamp(time: topic.partitions[number][index].time, origin: topic.partitions[number].partition.origin)
     }
 
-    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Also removes the
-    /// cursor's entries that belong to a different generation of the topic.
+    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Also removes cursor
+    /// entries that belong to another topic of the same name, such as one that was deleted.
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A single cursor entry can state that the reader has everything that a node wrote up to a certain epoch
-            // (one run of the node). Such an entry would make the reader skip rows that reach this node late. So
-            // replace it with one entry per epoch, each set to the last offset that this node knows.
+            // A cursor can contain a summary entry: "the reader has everything that node A wrote before a given
+            // restart". Rows from A that reach this node late would then be skipped. To prevent that, replace the
+            // summary with the last offset that this node knows in each partition.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

@@ -122,11 +122,11 @@ struct SubscriberReader {
                 partition: topic.partitions[number].partition, from: entry.offset, to: entry.offset, reason: .lost))
     }
 
-    /// Whether the reader receives the message. Expired and damaged messages are skipped.
+    /// Whether to deliver the message to the reader. Expired and damaged messages are skipped.
     ///
-    /// If the message is stored more than once, only one copy is delivered (unless `showsCopies` is set):
+    /// Unless `showsCopies` is set, only one copy of a duplicated message is delivered:
     ///
-    /// - A subscriber receives the copy that arrived first on this node, unless the subscriber has already seen another
+    /// - A subscriber receives the copy that reached this node first. It receives none if it has already seen another
     ///   copy.
     /// - A queue group receives the copy with the earliest time. All nodes choose the same copy, so only one node
     ///   delivers the message.

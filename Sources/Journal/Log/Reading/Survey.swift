@@ -7,8 +7,8 @@ package struct SurveyRead: Sendable {
     package let generation: UInt32
     /// The survey returns only messages after this cursor.
     package let cursor: Cursor
-    /// The survey returns only messages up to this local sequence number. The log replies only after it has appended
-    /// all of them.
+    /// The highest local sequence number to include. The log replies only after it has appended all records up to this
+    /// number.
     package var through: UInt64
     /// The survey returns only messages with a time between `from` and `until`.
     package let from: WallTime?
@@ -34,7 +34,7 @@ package struct SurveyRead: Sendable {
 /// left out.
 package struct SurveyPage: Sendable {
     package var locations: [MessageLocation] = []
-    /// The partitions and files that this page uses. A message's location contains indices into these two arrays.
+    /// The partitions and files that hold this page's messages. Each ``MessageLocation`` refers to them by index.
     package var partitions: [Partition] = []
     package var files: [String] = []
     /// The messages that are only in memory, by local sequence number. A topic can have messages both in memory and on
@@ -42,7 +42,7 @@ package struct SurveyPage: Sendable {
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor
-    /// The survey has considered the messages up to this local sequence number.
+    /// The highest local sequence number that was considered for this page.
     package let through: UInt64
     package var isAtEnd = false
     /// The total number of messages in the topic.
