@@ -9,11 +9,11 @@ package struct Principal: Equatable, Sendable {
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package var expiry: WallTime?
-    /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
-    /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
+    /// Extra rights on individual topics, for example from a signed subscription. They apply even if the user's roles
+    /// or the token's `topics` claim do not include them. The topic's own permissions must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Additional rights for clients whose protocol checks each command against its own access rules. The rights apply
-    /// to a stream only if its permission mask also gives them to guests. They never apply to system topics, tables or
+    /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. On each stream,
+    /// these rights are limited to what the stream allows guests to do. They never apply to system topics, tables or
     /// requests to responders.
     package var delegatedRights: TopicRights = []
 
@@ -29,12 +29,11 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether the user's name comes from another application. This is true for every principal with
-    /// ``delegatedRights``. Such a user does not get the rights of the Roost user with the same name.
+    /// Whether the user belongs to another application, such as a Centrifugo backend. A foreign user does not get the
+    /// rights of the Roost user with the same name.
     package var isForeign: Bool { !delegatedRights.isEmpty }
 
-    /// Whether both principals have the same user, groups, roles and general restrictions. The ``grants`` on individual
-    /// topics and the expiry are not compared.
+    /// Whether both principals are equal, ignoring their ``grants`` and expiry.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
             && delegatedRights == other.delegatedRights
@@ -59,8 +58,8 @@ package final class TopicNarrowing: Equatable, Sendable {
     package let read: [TopicFilter]
     package let write: [TopicFilter]
     package let manage: [TopicFilter]
-    /// The user may consume from topics that match these filters, for example in a queue group, even without `write`
-    /// access. The topics must also match a filter in `read`.
+    /// Topics that the user may consume from, for example in a queue group, without having `write` access. A topic must
+    /// also match a filter in `read`.
     package let consume: [TopicFilter]
 
     package init(

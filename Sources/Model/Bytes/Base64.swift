@@ -50,7 +50,7 @@ package struct Base64URLEncoder {
         }
     }
 
-    /// Appends three bytes as four characters. Call it only when no bits of earlier bytes are waiting to be written.
+    /// Appends three bytes as four characters. The number of bytes appended so far must be a multiple of three.
     @inline(__always)
     fileprivate mutating func appendGroup(_ first: UInt8, _ second: UInt8, _ third: UInt8) {
         let high = UInt64(first) << 8 | UInt64(second)
@@ -84,8 +84,8 @@ package struct Base64URLEncoder {
 package func base64Decode(_ text: some BidirectionalCollection<UInt8>) -> [UInt8]? {
     let padding = text.suffix(2).reversed().prefix { $0 == UInt8(ascii: "=") }.count
     guard padding == 0 || text.count.isMultiple(of: 4) else { return nil }
-    // Translate to base64url by swapping `+` with `-` and `/` with `_`. A `-` or `_` in the input becomes `+` or `/`,
-    // which the base64url decoder rejects.
+    // Reuse the base64url decoder: swap `+` with `-` and `/` with `_`. The swap goes both ways, so `-` and `_`, which
+    // are invalid in base64, are still rejected.
     return base64URLDecode(
         text.dropLast(padding).lazy.map { digit in
             switch digit {

@@ -57,8 +57,8 @@ package struct ByteReader {
         }
     }
 
-    /// The upper bound for positions, offsets, versions and local sequences. Real values never get close to it, and
-    /// adding two valid ones cannot overflow.
+    /// The upper bound for decoded counters such as positions, offsets and versions. Real values stay far below it. The
+    /// bound ensures that the sum of two counters cannot overflow.
     package static let ordinalLimit: UInt64 = 1 << 56
 
     /// Reads a varint below ``ordinalLimit``.

@@ -1,4 +1,4 @@
-/// A keyed hash: without the key nobody can find two inputs that collide.
+/// A keyed hash function. An attacker who does not know the key cannot find collisions.
 ///
 /// Swift's `Hasher` uses a new key in every process, so its hashes cannot be stored. With this type, the key can be
 /// stored in a file together with the hashes. The algorithm is SipHash-2-4: Aumasson and Bernstein, "SipHash: a fast

@@ -1,13 +1,13 @@
-/// A value on the heap. Copies share it until one of them is changed.
+/// A copy-on-write value on the heap.
 ///
-/// Use it for fields that most instances of a type do not need. Put them in an optional `Boxed`, and those instances
-/// store only a nil pointer.
+/// Use it to keep a type small: put rarely used fields in an optional `Boxed`. An instance that does not use these
+/// fields then stores only a nil pointer.
 @usableFromInline
 package struct Boxed<Value> {
     @usableFromInline
     final class Storage {
-        // The runtime check for exclusive access is not needed. The value is written only while a single `Boxed` refers
-        // to this storage, and the compiler already checks the accesses to that `Boxed`.
+        // Swift's runtime exclusivity check is not needed here. A write happens only when a single `Boxed` refers to
+        // this storage, and the compiler already checks access to that `Boxed`.
         @usableFromInline @exclusivity(unchecked) var value: Value
 
         @inlinable init(_ value: Value) { self.value = value }

@@ -1,7 +1,7 @@
-/// A hash table that finds the position of an element in a separate array.
+/// A hash table that maps hashes to positions in a separate array of elements.
 ///
-/// The table stores no keys. So if the elements already contain their keys, it needs much less memory than a
-/// dictionary: 10 to 20 bytes per element. It uses linear probing, so the hashes must be random.
+/// The table stores no keys, because the elements contain their own. It needs 10 to 20 bytes per element, much less
+/// than a dictionary. It uses linear probing, so the hashes must be evenly distributed.
 @usableFromInline
 package struct HashIndex: Sendable {
     @usableFromInline
@@ -41,9 +41,8 @@ package struct HashIndex: Sendable {
     /// Removes the position of an element.
     @usableFromInline package mutating func remove(_ position: Int, hash: UInt32) {
         guard var hole = bucket(hash: hash, where: { $0 == position }) else { return }
-        // The removal leaves a hole, and a search stops at an empty bucket. So if the hole would make a later entry
-        // unreachable, move that entry into the hole (Knuth, The Art of Computer Programming, volume 3, §6.4, algorithm
-        // R).
+        // A search stops at the first empty bucket, so the new hole could hide entries that come after it. Move those
+        // entries back to fill the hole (Knuth, The Art of Computer Programming, volume 3, §6.4, algorithm R).
         var index = wrapped(hole + 1)
         while !buckets[index].isEmpty {
             if wrapped(index - Int(buckets[index].hash)) >= wrapped(index - hole) {

@@ -1,7 +1,8 @@
-/// An array that stores its elements in pages of a fixed size. Use it for arrays with one element per topic.
+/// An array that stores its elements in pages of a fixed size. Use it for large arrays, such as those with one element
+/// per topic.
 ///
-/// A standard array grows by moving its elements to a buffer of twice the size. The allocator often keeps the old
-/// buffers, which together are as large as the array itself. A paged array never moves a full page.
+/// A standard array wastes memory as it grows: it moves to ever larger buffers, and the allocator often keeps the old
+/// ones. A paged array grows by adding a page.
 @usableFromInline
 package struct PagedArray<Element>: RandomAccessCollection, MutableCollection {
     @inlinable static var pageSize: Int { 512 }

@@ -1,19 +1,19 @@
 /// How far a reader has read in a topic: the last offset that it has seen in each partition. A partition that is not
 /// listed has not been read.
 ///
-/// A *run* of a node lasts from one start of its process to the next stop, and is identified by an epoch. Each run
-/// writes to its own partition. To keep cursors small after many restarts, one *summary entry* can cover several runs.
-/// A summary entry names one run and has the offset ``completeOffset``. It means that the reader has seen all messages
-/// of that run and of the node's earlier runs.
+/// Each time a node starts, it gets a new epoch and writes to a new partition. To keep cursors small after many
+/// restarts, the entries for a node's old partitions can be replaced by one *summary entry*. A summary entry is a
+/// partition with the offset ``completeOffset``. It means that the reader has seen everything that the node wrote up to
+/// the end of that epoch.
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// The summary entries, which keep the cursor small after many restarts. Each entry names an epoch (one run of a
-    /// node's process). The reader has seen all messages that the node wrote in that epoch and in earlier epochs.
+    /// The summary entries, which keep the cursor small. For each node, this is the latest epoch that the reader has
+    /// read to the end. The node's earlier epochs count as read too. A node starts a new epoch at each restart.
     private var completeRuns: [Lineage: Epoch] = [:]
 
-    /// Identifies all partitions that one node has written in one topic, across its restarts. If the topic is deleted
-    /// and created again, it has a new generation and therefore new lineages.
+    /// Identifies the series of partitions that one node has written in one topic. Each restart of the node adds a
+    /// partition. Deleting and recreating the topic starts a new series.
     private struct Lineage: Hashable {
         let node: NodeID
         let generation: UInt32
@@ -55,8 +55,8 @@ package struct Cursor: Equatable, Sendable {
         Self.raise(&offsets[partition, default: 0], to: offset)
     }
 
-    /// Lowers every offset that is ahead of `other` to the offset in `other`. A partition that `other` does not list
-    /// counts as offset 0.
+    /// Caps each partition's offset at its offset in `other`. A partition that is missing from `other` counts as offset
+    /// 0.
     package mutating func limit(to other: Cursor) {
         let partitions = completeRuns.isEmpty ? Set(offsets.keys) : Set(offsets.keys).union(other.offsets.keys)
         self = Cursor(Dictionary(uniqueKeysWithValues: partitions.map { ($0, min(self[$0], other[$0])) }))
@@ -74,8 +74,8 @@ package struct Cursor: Equatable, Sendable {
     }
 }
 
-// Support for summary entries. A summary entry is one cursor entry that replaces many: it says that the reader has seen
-// everything that a node wrote in one epoch and in all earlier epochs.
+// Summary entries keep a cursor small. One such entry says that the reader has seen everything that a node wrote up to
+// the end of an epoch. It replaces the entries for that epoch and all earlier ones.
 extension Cursor {
     /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
@@ -111,7 +111,7 @@ extension Cursor {
         return reduced
     }
 
-    /// The entries of the generations for which `includes` returns true.
+    /// Returns a cursor with only the entries whose topic generation satisfies `includes`.
     package func generations(where includes: (UInt32) -> Bool) -> Cursor {
         var cursor = self
         cursor.offsets = offsets.filter { includes($0.key.generation) }
@@ -128,7 +128,7 @@ extension Cursor {
 }
 
 extension Cursor {
-    /// The version at the start of the compact text.
+    /// The format version, which is the first field of ``compactText``.
     package static let formatVersion: UInt8 = 1
 
     /// The cursor as short text, for places where JSON is not possible. It is the base64url encoding of the version,

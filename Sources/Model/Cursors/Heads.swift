@@ -1,7 +1,7 @@
 /// The last offset of each partition of a topic.
 ///
-/// The sequencer and every event loop keep one `Heads` per topic, and advance it for every message. So this type must
-/// be cheaper than a ``Cursor``: it uses no hashing, and allocates no memory for the first partition.
+/// This is a cheaper alternative to ``Cursor`` for code that runs on every message. It uses no hashing, and allocates
+/// no memory for the first partition.
 package struct Heads: Sendable {
     private typealias Head = (offset: UInt64, partition: Partition)
 

@@ -1,5 +1,5 @@
-/// The messages that one origin (one run of a node's process) published in one generation of a topic. Their offsets are
-/// 1, 2, 3 and so on.
+/// The messages that one node published to a topic, with the offsets 1, 2, 3 and so on. A new partition begins when the
+/// node restarts (new epoch) or when the topic is recreated (new generation).
 ///
 /// The text form is the node and epoch in base64url (22 characters), then a dot, then the generation:
 /// `AAECAwQFBgcAAQIDBAUGBw.1`.

@@ -1,5 +1,7 @@
-/// Tracks which records a node has, as the last position in each journal. A journal is the numbered sequence of records
-/// that one writer (``Origin``) has written in one hash bucket of topics (``Slot``).
+/// Tracks which records a node has, by storing the last position that it has in each journal.
+///
+/// A journal is a numbered sequence of records. There is one for each writer (``Origin``) and each hash bucket of
+/// topics (``Slot``).
 package struct VersionVector: Equatable, Sendable {
     /// All writers whose records the vector tracks, sorted. A sorted array is used because each record needs several
     /// lookups, and a binary search is much faster than hashing.
@@ -25,8 +27,7 @@ package struct VersionVector: Equatable, Sendable {
         if positions[index][Int(slot.index)] < position { positions[index][Int(slot.index)] = position }
     }
 
-    /// Advances the positions in all journals (numbered sequences of records) of one writer. `positions` is indexed by
-    /// ``Slot``.
+    /// Raises the stored positions for one writer to `positions`, which is indexed by ``Slot``.
     private mutating func advance(_ origin: Origin, to positions: [UInt64]) {
         for (index, position) in positions.enumerated() { advance(origin, Slot(index: UInt8(index))!, to: position) }
     }
@@ -55,8 +56,7 @@ package struct VersionVector: Equatable, Sendable {
         positions.remove(at: index)
     }
 
-    /// Returns the last position in each journal (numbered sequence of records) that one writer has written. The array
-    /// is indexed by ``Slot``, and is empty if the writer is unknown.
+    /// Returns the last position of one writer's records in each ``Slot``. The array is empty if the writer is unknown.
     package func positions(of origin: Origin) -> [UInt64] {
         let (index, isKnown) = search(origin)
         return isKnown ? positions[index] : []
@@ -73,8 +73,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// Returns one hash per slot (hash bucket of topics), for comparing two vectors. Equal vectors have equal hashes.
-    /// The hashes cover only the origins for which `includes` returns true.
+    /// Returns a hash of the positions in each ``Slot``, for comparing two vectors. Writers for which `includes`
+    /// returns false are left out.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {
@@ -96,8 +96,8 @@ package struct VersionVector: Equatable, Sendable {
         }
     }
 
-    /// Splits the vector into parts whose encoded size is about `limit` bytes. Each origin is in exactly one part. The
-    /// origins of `node` come first, from newest to oldest. An empty vector gives one empty part.
+    /// Splits the vector into parts of about `limit` encoded bytes. All positions of one writer stay in the same part.
+    /// The writers that belong to `node` come first, newest epoch first. An empty vector gives one empty part.
     package func parts(of limit: Int, startingWith node: NodeID) -> [VersionVector] {
         guard origins.count > limit / Self.maximumOriginBytes else { return [self] }
         let first = origins.filter { $0.node == node }.reversed() + origins.filter { $0.node != node }

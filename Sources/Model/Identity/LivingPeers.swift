@@ -5,7 +5,7 @@ package struct LivingPeers: Equatable, Sendable {
     package let runs: [Origin]
     /// Nodes that this node cannot reach although others report them as alive, sorted.
     package let unreachable: [NodeID]
-    /// Nodes whose disks refuse records. They receive no peer messages either.
+    /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
     /// Tracks the replication of the records that nodes wrote before they stopped or restarted.
     package let ended: EndedRuns
@@ -19,17 +19,16 @@ package struct LivingPeers: Equatable, Sendable {
     }
 }
 
-/// Tracks the replication of records from ended runs. A run lasts from the start of a node's process until that process
-/// stops. An ended run gets no new records.
+/// Tracks the replication of records that were written by processes that have since exited.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the epoch of its newest fully replicated run (one lifetime of the node's process). Every cluster
-    /// member has all records of that run and of the node's earlier runs.
+    /// For each node, the latest epoch that has ended and is fully replicated. Every cluster member has all records
+    /// that the node wrote in that epoch or earlier. An epoch ends when the node's process exits.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but a run already counts as replicated when this node and all reachable members have the same
-    /// records from it. Unreachable members are ignored.
+    /// Like ``complete``, but ignores unreachable members. An epoch counts as replicated as soon as this node and all
+    /// reachable members have the same records from it.
     package var reachableComplete: [NodeID: Epoch]
-    /// The local sequence number by which this node had received the records of the listed runs. An event loop must
-    /// deliver all records up to this number before it uses `complete` or `reachableComplete`.
+    /// An event loop must deliver all records up to this local sequence number before it relies on `complete` or
+    /// `reachableComplete`. Until then, it may be missing records from the epochs listed there.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {

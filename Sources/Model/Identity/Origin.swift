@@ -20,7 +20,7 @@ package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// When the run started, by its node's clock.
+    /// When the node's process started, according to that node's clock.
     package var start: WallTime { WallTime(milliseconds: Int64(rawValue >> 16)) }
 
     package var description: String { hexadecimal(rawValue, digits: 16) }
@@ -28,8 +28,8 @@ package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {
     package static func < (left: Epoch, right: Epoch) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// The writer of a record: one node during one run of its process. A node gets a new origin at every restart. Each
-/// origin has its own journals (numbered sequences of records), and only that origin writes to them.
+/// The writer of a record: a node together with its epoch, which changes at every restart. Each origin numbers its own
+/// records, independently of other origins.
 package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let node: NodeID
     package let epoch: Epoch

@@ -3,7 +3,7 @@
 /// For the first 1.6 million sessions of an event loop, the text fits in 15 bytes. Swift stores such short strings
 /// without an allocation.
 package struct SessionName: Equatable, Sendable {
-    /// 56 random bits that the event loop chose at startup.
+    /// 56 random bits, chosen by the session's event loop at startup.
     package let prefix: UInt64
     /// The session's serial number within its event loop.
     package let number: UInt64

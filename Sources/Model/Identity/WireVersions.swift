@@ -1,23 +1,21 @@
 /// The range of protocol versions that a node supports for its connections to other nodes.
 ///
-/// Two nodes use the highest version that both support. So a cluster can be upgraded one node at a time.
+/// Two nodes use the highest version that both support, which lets a cluster be upgraded one node at a time.
 ///
 /// - Version 2: nodes request missing messages of memory topics.
 /// - Version 3: presence; removal of members.
-/// - Version 4: peer messages between event loops; responders; table rows; schedules; nodes request records that their
-///   logs have lost.
+/// - Version 4: peer messages between event loops; responders; table rows; schedules; nodes request records that are
+///   missing from their logs.
 /// - Version 5: nodes report their clocks; the record that deletes a row contains the row's last value.
-/// - Version 6: one cursor entry can cover several runs of a node.
+/// - Version 6: one cursor entry can cover a node's messages across several restarts.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
-/// - Version 9: content types and headers of messages; durable consumers; subscriber counts of topics as a part of
-///   presence; peer messages for Centrifugo's offsets, for webhooks, for instructions to a user's connections, and for
-///   counting clients.
+/// - Version 9: content types and headers of messages; durable consumers; subscriber counts in presence. Also adds peer
+///   messages for Centrifugo offsets, webhooks, commands to a user's connections, and client counts.
 /// - Version 10: nodes confirm each other's changes to topics; a node sends its client's rights when it opens a durable
 ///   consumer.
-/// - Version 11: presence entries and requests say which generation and which permissions of their topic the sender
-///   knows.
-/// - Version 12: a change to a topic's settings names the owner of the topic that it was made for.
+/// - Version 11: presence entries and requests include the topic's generation and permissions, as known to the sender.
+/// - Version 12: each change to a topic's settings includes the topic's owner.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -36,7 +34,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let peerMessages: UInt8 = 4
     /// The first version with table rows.
     package static let rows: UInt8 = 4
-    /// The first version in which nodes request records that their logs have lost.
+    /// The first version in which a node can ask its peers for records that are missing from its log.
     package static let repairs: UInt8 = 4
     /// The first version in which a registry can contain schedules.
     package static let schedules: UInt8 = 4
@@ -47,23 +45,24 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
 
     /// The first version in which one cursor entry can cover a node's messages across several restarts.
     package static let completeRuns: UInt8 = 6
-    /// The first version in which a registry may forget the names of deleted topics.
+    /// The first version in which nodes may forget the names of deleted topics.
     package static let purges: UInt8 = 7
     /// The first version in which each node reports which users are connected to it.
     package static let users: UInt8 = 7
     /// The first version in which a frame can tell the receiving node that it may delay the sync to disk.
     package static let deferredSyncs: UInt8 = 8
-    /// The first version with the peer messages and announcements of durable consumers.
+    /// The first version that supports durable consumers.
     package static let consumers: UInt8 = 9
     /// The first version in which a message can have a content type and headers.
     package static let contentTypes: UInt8 = 9
     /// The first version in which nodes confirm each other's changes to topics.
     package static let topicConfirmations: UInt8 = 10
-    /// The first version in which the peer messages of durable consumers contain the rights of clients.
+    /// The first version in which a node sends its client's rights when it opens a durable consumer on another node.
     package static let consumerRights: UInt8 = 10
-    /// The first version in which presence entries and requests say which state of the topic their sender knows.
+    /// The first version in which presence entries and requests include the topic's version, as known to the sender.
     package static let topicVersions: UInt8 = 11
-    /// The first version in which nodes know the spare numbers of ``DeadLetterGeneration``.
+    /// The first version in which a recreated dead-letter topic can get its generation number from a spare range. See
+    /// ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11
     /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12

@@ -30,11 +30,11 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         /// The connection is a member of one of the topic's queue groups. The entry's `state` is for routing, not for
         /// clients.
         case groupMember = 3
-        /// The entry holds one event loop's subscriber count for the topic. In its key, `connection` identifies the
-        /// event loop.
+        /// The entry is not about a connection: it holds the number of subscribers that the topic has on one event
+        /// loop. The `connection` field of its key identifies that event loop.
         case subscribers = 4
-        /// The connection's durable consumer (stored session) belongs to a consumer group. The entry's `state` is for
-        /// routing, not for clients.
+        /// The connection uses a durable consumer that belongs to a consumer group. The entry's `state` is used for
+        /// routing and is not shown to clients.
         case sharingConsumer = 20
 
         /// Whether the topic's readers see the entries of this kind.
@@ -69,11 +69,13 @@ package struct PresenceEntry: Equatable, Sendable {
     /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
     /// member: its encoded address, plus any group options.
     package var state: [UInt8]
-    /// The generation of the topic to which the entry belongs. Set for topic members, typing users and responders. It
-    /// is nil while a member waits for its topic to be created, and in entries from nodes that run an older build.
+    /// The topic's generation, which changes when the topic is deleted and recreated. Set for topic members, typing
+    /// users and responders.
+    ///
+    /// It is nil if the topic does not exist yet, or if the entry comes from a node with an older build.
     package var generation: UInt32?
-    /// The version of the topic that the announcing node knew. Other nodes hide the entry until they know this version
-    /// or a newer one. Set for topic members and typing users.
+    /// The topic's version on the node that sent this entry. A receiving node hides the entry until its own copy of the
+    /// topic is at least as new. Set for topic members and typing users.
     package var topicVersion: TopicVersion?
 
     package init(user: String, since: WallTime, state: [UInt8] = [], generation: UInt32? = nil) {
@@ -162,8 +164,8 @@ package struct PresenceList: Equatable, Sendable {
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The number of subscriptions to the topic, summed over all event loops that announce a count. It can include
-    /// subscribers that are not listed in `members`.
+    /// The number of subscriptions to the topic, summed over the counts that the event loops have reported. Subscribers
+    /// are counted even if they are not in `members`.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

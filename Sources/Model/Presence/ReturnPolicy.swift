@@ -5,7 +5,7 @@ package enum ReturnPolicy: Sendable {
     case never
     /// The message is returned only if it has not been sent yet.
     case unsent
-    /// The message goes back to its sender unless the destination node confirmed that it arrived. So a returned message
-    /// may in fact have arrived.
+    /// The message is returned unless the destination node has acknowledged it. A returned message may still have
+    /// arrived, because the acknowledgement can be lost.
     case unconfirmed
 }

@@ -1,10 +1,10 @@
-/// A request to read one origin's records from the log, in log order, to send them to a peer.
+/// A request to read records from the log in order to send them to a peer. It selects the records of one writer
+/// (``Origin``), in log order.
 package struct JournalRead: Sendable {
     package let origin: Origin
     /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
-    /// The last position that the peer already has in each of the origin's journals (numbered sequences of records).
-    /// The array is indexed by ``Slot``.
+    /// For each ``Slot``, the position of the last record that the peer already has from this writer.
     package let after: [UInt64]
     /// The approximate maximum size of the records in one answer, in bytes. The first record is returned even if it is
     /// larger.
@@ -21,7 +21,7 @@ package struct JournalRead: Sendable {
         run = nil
     }
 
-    /// Creates a read for one range of records, which a peer has lost and wants to fetch again.
+    /// Creates a request for a range of records that a peer has lost.
     package init(_ run: AbsentRange, from: UInt64, byteLimit: Int) {
         origin = run.origin
         self.from = from
@@ -52,8 +52,8 @@ package struct JournalChunk: Sendable {
     package var needsSnapshot: Bool
     /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool
-    /// Whether the chunk omits records that are no longer retained, such as old versions of a row. The row's newer
-    /// version may be in a later chunk, so the peer's state is incomplete until it has received the rest of the log.
+    /// Whether the read skipped obsolete records, such as old versions of a table row. The records that replace them
+    /// may be in a later chunk. In that case, the peer's data is incomplete until it has received the rest of the log.
     package var omitsRecords: Bool
 
     package init(

@@ -6,7 +6,7 @@
 /// The number is the sum of the latest offsets of all partitions. For example, a topic has two partitions, at offsets 2
 /// and 4. A new message in the first partition gets offset 3, so its number is 3 + 4 = 7.
 package struct Bookmark: Equatable, Sendable {
-    /// The node that assigned the number, its epoch at that time, and the generation of the topic.
+    /// Identifies who assigned the number: the node and its epoch at the time. Also includes the topic's generation.
     package let issuer: Partition
     /// The reader has seen all messages up to this number.
     package var number: UInt64
@@ -33,10 +33,10 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// Like `number`, but for a number that this node assigned before it restarted.
+        /// After the message with this number, where the number was assigned before this node restarted.
         ///
         /// - The first value is the number.
-        /// - The second value is the epoch (the run of the node's process) in which the number was assigned.
+        /// - The second value is the epoch that the node had when it assigned the number.
         /// - `current` is the node's id and its current epoch.
         /// - `restart` is the local sequence number of the last record before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)

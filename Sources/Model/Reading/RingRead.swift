@@ -13,7 +13,7 @@ package struct RingRead: Sendable {
     }
 }
 
-/// The answer to a ``RingRead``, in ascending order. Every gap is listed as `lost`.
+/// The answer to a ``RingRead``: the messages in offset order, with a `lost` item for each range of missing offsets.
 package struct RingChunk: Sendable {
     package let memoryPartition: MemoryPartition
     package let items: [Item]

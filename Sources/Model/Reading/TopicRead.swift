@@ -7,25 +7,25 @@ package struct TopicRead: Sendable {
     /// total payload size. The first message is always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. If a message was published more than once, a group always gets the
-    /// duplicate with the earliest timestamp, even if it has already read one of the others.
+    /// Whether the reader is a queue group. This matters if a message was published more than once. A queue group
+    /// always gets the copy with the earliest timestamp, so that all nodes choose the same copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. A
-    /// consumer needs this if it delivered a message on another node and then moved here. To redeliver, it must fetch
-    /// the very same copy, even if this node normally hides that copy as a duplicate.
+    /// Setting a partition also turns off duplicate filtering. Redelivery needs this. Suppose a consumer gets a message
+    /// on node A and then moves to node B. B must redeliver that exact copy, even if B normally hides it as a
+    /// duplicate.
     package let partition: Partition?
     /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
     /// topic, including old ones, with the last offset that the reader's event loop has seen.
     package var numberedHeads: Cursor?
-    /// The user who gets the result; nil if the reader may see every table row. Applies only to the read mode
-    /// `history`.
+    /// The user whose access to table rows is checked; nil to return all rows. Applies only to the read mode `history`.
     ///
-    /// The page omits the rows that this user may not read. They count towards ``messageLimit``, which bounds the work.
-    /// They do not count towards ``byteLimit``, because the end of the page would then reveal their size.
+    /// Rows that the user may not read are left out of the result. These hidden rows count towards ``messageLimit``, to
+    /// bound the work. They do not count towards ``byteLimit``, because the user could otherwise infer their size from
+    /// where the page ends.
     package var viewer: Principal?
 
     /// What to read, and in which order.
@@ -36,16 +36,16 @@ package struct TopicRead: Sendable {
         /// `after` and `through` are local sequence numbers. The read skips all records up to `after`. It does not
         /// start until this node's log contains all records up to `through`.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
-        /// Reads messages in the order of their stamps (time, then origin). The read starts after `since`. If `since`
-        /// is nil, it returns the newest messages.
+        /// Reads messages in timestamp order, starting after `since`. If `since` is nil, reads the newest messages.
         ///
-        /// To page backwards, set `before`: only messages with an earlier stamp are returned. This works even if the
-        /// message with that stamp no longer exists.
+        /// To page backwards, set `before` to a message's stamp. The read then returns only earlier messages. This
+        /// works even if the message with that stamp no longer exists.
         case history(since: ReadStart?, until: WallTime?, before: Stamp? = nil)
         /// Reads messages by their numbers (see ``Bookmark``), in the order in which this node received them.
         /// ``TopicRead/numberedHeads`` must be set.
         case numbered(NumberedRead)
-        /// Converts a ``ReadStart`` to a cursor, and lists the gaps after it. Returns no messages.
+        /// Finds the cursor that corresponds to a ``ReadStart``, and lists the ranges of missing messages after that
+        /// cursor. Returns no messages.
         case resolve(ReadStart, through: UInt64)
         /// Reads the table row with this key. The result is one message, or none if the row does not exist. The read
         /// waits until this node's log contains all records up to the local sequence number `through`.
@@ -119,7 +119,7 @@ package struct TopicPage: Sendable {
     /// The ranges of offsets whose messages are gone. In the read mode `history`, only messages that were lost to
     /// damage are listed.
     package var gaps: [Gap]
-    /// The partitions that the request's cursor lists, but that are so old that this node has forgotten them.
+    /// Partitions in the request's cursor that this node no longer tracks because they are too old.
     package var forgotten: [Partition]
     /// The meaning depends on the read mode:
     /// - `following`: the reader's new cursor.
@@ -133,10 +133,10 @@ package struct TopicPage: Sendable {
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number (see ``Bookmark``) of the topic's newest message. If the read starts at `.message(receipt)`, it is
-    /// the number of the receipt's message instead.
+    /// The number (see ``Bookmark``) of the topic's newest message. For a read that starts at `.message(receipt)`, this
+    /// is the number of that published message instead.
     ///
-    /// Set only in the read mode `numbered`, and nil if the start position is unknown.
+    /// It is nil if the read mode is not `numbered`, or if the start position is unknown.
     package var number: UInt64?
 
     package init(

@@ -1,5 +1,5 @@
-/// A range of positions in one journal whose records are missing: they have expired, were removed by compaction, or
-/// were lost. A node reports such a range to its peers, or asks them for the records to repair its log.
+/// A range of missing records from one writer in one ``Slot``. The records have expired, were removed by compaction, or
+/// were lost. A node sends such a range to its peers, either to report the missing records or to request them.
 package struct AbsentRange: Equatable, Sendable {
     package let origin: Origin
     package let slot: Slot

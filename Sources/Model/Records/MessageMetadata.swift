@@ -18,8 +18,8 @@ package struct MessageHeader: Equatable, Sendable {
         self.value = value
     }
 
-    /// Whether the name starts with a colon. A protocol sets such headers for its own use. Clients cannot set them, and
-    /// other protocols do not show them.
+    /// Whether the header is internal to one client protocol. The names of such headers start with a colon. Clients
+    /// cannot set them, and they are hidden from clients of other protocols.
     package var isReserved: Bool { name.utf8.first == UInt8(ascii: ":") }
 
     /// Whether the header has this name. Names are compared as bytes: comparing them as Unicode text is slow if they
@@ -34,8 +34,8 @@ package struct MessageHeader: Equatable, Sendable {
     }
 }
 
-/// The content type, headers and excluded session of a message. A plain JSON message needs none of them, so they are in
-/// a separate object to keep such messages small.
+/// A message's optional fields: its content type, its headers, and a session that must not receive it. They are in a
+/// separate object so that plain JSON messages, which need none of them, stay small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
     /// The headers, in the order in which the publisher sent them. A name may occur more than once.

@@ -2,23 +2,24 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
-    /// The record's number in its journal, starting at 1. A journal is the sequence of all records with the same
-    /// ``origin`` and ``slot``. The position is 0 for messages of memory topics and for records from a snapshot.
+    /// The record's sequence number among the records with the same ``origin`` and ``slot``, starting at 1. It is 0 for
+    /// messages of memory topics and for records from a snapshot.
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// The number of registry changes (such as topic creations) that the writer had written before this record. A node
-    /// must apply those changes before this record.
+    /// How many metadata changes (such as topic creations) the same writer made before this record. A receiving node
+    /// must apply those changes first.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.
     package let message: Message?
-    /// The memory that a message's payload and headers use, in bytes. For a table row, the count also includes
-    /// ``Message/formerPayload`` and the row's access lists. For a topic's creation, it is the memory of the topic's
-    /// groups. It is 0 for other records.
+    /// The memory used by the record's variable-size data, in bytes:
+    /// - A message: its payload and headers. A table row adds ``Message/formerPayload`` and its access lists.
+    /// - A topic creation: the topic's groups.
+    /// - Any other record: 0.
     package let payloadCount: Int
 
-    /// The content of a record. The rare cases are indirect, so that the record of a message is small.
+    /// The content of a record. The rare cases are `indirect`, which keeps message records small.
     package enum Body: Sendable, Equatable {
         case message(Message)
         indirect case topic(TopicChange)
@@ -87,8 +88,8 @@ package final class Message: Sendable, Equatable {
     package let metadata: MessageMetadata?
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
-    /// If the message deletes a table row, this is the row's last value, if known. The value is sent to peers but never
-    /// written to disk, because deletion records are kept for a long time and must not preserve deleted data.
+    /// For a message that deletes a table row, the row's last value, if known. The value is sent to peers but never
+    /// written to disk, where the deleted data would remain for a long time.
     package let formerPayload: [UInt8]?
 
     package init(
@@ -163,11 +164,12 @@ package enum TopicChange: Sendable, Equatable {
     case created(
         TopicName, generation: UInt32, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability,
         owner: String, groups: [String], settings: TopicSettings)
-    /// Changes the settings. The revision is higher than that of the old settings (see ``RevisionStep``). A node that
-    /// only restates another node's change uses a revision one lower than that change.
+    /// Changes the settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
     ///
-    /// `owner` is the owner of the topic that the change was made for. If another user's creation of the same
-    /// generation wins, the change has no effect. With nil, as from older nodes, the change applies to any owner.
+    /// A node can also write a copy of another node's change. The copy's revision is one lower than the original's.
+    ///
+    /// `owner` matters when two users create the same topic concurrently. The change takes effect only if the topic
+    /// ends up belonging to `owner`. Older nodes send nil, which matches any owner.
     case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings, owner: String? = nil)
     /// Deletes a generation and all earlier ones.
     case destroyed(TopicName, generation: UInt32)

@@ -1,15 +1,14 @@
 extension Record {
     /// The newest version of the record format. Every encoded record starts with its version.
     ///
-    /// Only messages with ``MessageMetadata`` use version 2, and only topic changes that name an owner use version 3.
-    /// All other records use version 1, so that older nodes can read them.
+    /// Each record uses the lowest possible version, so that older nodes can read it. Messages with ``MessageMetadata``
+    /// need version 2, and topic changes that include an owner need version 3.
     package static let formatVersion: UInt8 = 3
 
     /// The format version in which this record is encoded.
     ///
-    /// New content needs a new version, so that an older build refuses to open the log. With an unchanged version, the
-    /// older build would treat the record as damaged and skip it. It could then miss the change that made a topic
-    /// private.
+    /// Any addition to the format needs a new version, which makes older builds refuse to open the log. Otherwise they
+    /// would skip the record as damaged, and could miss an important change such as a topic becoming private.
     private var encodedVersion: UInt8 {
         if case .topic(.changed(_, _, _, _, _?)) = body { return 3 }
         return message?.metadata == nil ? 1 : 2

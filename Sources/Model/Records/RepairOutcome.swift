@@ -1,4 +1,4 @@
-/// How other members answered a request for records that the log has lost.
+/// The result of asking the other nodes for records that are missing from this node's log.
 package enum RepairOutcome: Sendable, Equatable {
     /// All members were asked. Any records that they did not send are permanently lost.
     case answered

@@ -3,8 +3,8 @@
 /// The id alone is not enough. Two anonymous clients, or two browser windows of one user, may both number their
 /// messages from 1.
 ///
-/// A node keeps up to a million keys, and clients choose the length of topic names and ids. So a key contains no text,
-/// only a hash of 128 bits. The hash is valid only within this process, and clients cannot predict it.
+/// The key is a 128-bit hash of these fields. This bounds memory use: a node keeps up to a million keys, and the fields
+/// can be long. The hash is valid only within this process, and clients cannot predict it.
 package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
     private let low: Int
     private let high: Int
@@ -49,8 +49,9 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         return hash.finalize()
     }
 
-    /// Whether the content must be compared, in addition to the id, to recognize a duplicate. This is false for
-    /// messages that the nodes publish themselves: two nodes may produce different content for one scheduled message.
+    /// Whether two messages need the same content, as well as the same id, to count as duplicates. For messages that
+    /// the broker itself publishes, the id is enough: two nodes may produce different content for one scheduled
+    /// message.
     private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")
     }

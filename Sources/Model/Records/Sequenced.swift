@@ -10,14 +10,14 @@ package struct Sequenced: Sendable {
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
-    /// Whether this is a duplicate that arrived after the other copy of the message, but has the earlier timestamp.
-    /// Ordinary subscribers skip it like any duplicate, but queue groups do not.
+    /// Whether this is a duplicate whose timestamp is earlier than that of the copy that arrived first. Ordinary
+    /// subscribers skip it like any duplicate, but queue groups receive it.
     ///
-    /// Duplicates can reach different nodes in different orders. Queue groups always use the copy with the earliest
-    /// timestamp, so that all nodes agree on which node dispatches the message.
+    /// Copies can arrive in a different order on each node. Queue groups therefore choose the copy by its timestamp, so
+    /// that all nodes make the same choice.
     package let isEarlierCopy: Bool
-    /// Whether the record is only a placeholder for lost messages of a memory topic. Its offset is that of the last
-    /// lost message. This node will never receive these messages.
+    /// Whether the record is a placeholder for messages of a memory topic that this node will never receive. Its offset
+    /// is that of the last lost message.
     package let isLost: Bool
     /// Whether the record's sync can be delayed and batched, because no publisher is waiting for it.
     package let isSyncDeferred: Bool
@@ -39,7 +39,7 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     ///   - transition: how the record changed a topic's definition; nil if it did not.
-    ///   - replacedReaders: the users who could read the row on this node before this record replaced it. If nil, the
+    ///   - replacedReaders: for a table row, the users who could read its previous version on this node. If nil, the
     ///     message's `row.former` is used instead.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
@@ -58,7 +58,7 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// The users who could read the row on this node before this record replaced it. If nil, the message's `row.former`
+    /// For a table row, the users who could read its previous version on this node. If nil, the message's `row.former`
     /// is used instead.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
@@ -85,9 +85,9 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node must write the message even if a peer, or this node before a restart, has already written it.
-    /// The acknowledgement level `replicated` needs this, because a node can count replicas only for records that it
-    /// wrote itself.
+    /// Whether to write a new record even for a duplicate, if the original was written by another node or before a
+    /// restart. The acknowledgement level `replicated` needs this, because a process can count replicas only for its
+    /// own records.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool

@@ -1,6 +1,8 @@
-/// A hash that replaces the name of a deleted topic after a purge: the first 96 bits of the name's SHA-256 hash.
+/// The first 96 bits of the SHA-256 hash of a topic's name. When the names of deleted topics are purged, only these
+/// fingerprints remain.
 ///
-/// Two names never have the same fingerprint by accident, and nobody can find a name with a given fingerprint.
+/// The hash is long enough that two names never collide by accident, and that nobody can construct a name with a given
+/// fingerprint.
 package struct TopicFingerprint: Hashable, Comparable, Sendable {
     package let high: UInt64
     package let low: UInt32
@@ -19,7 +21,7 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
     package static func < (left: Self, right: Self) -> Bool { (left.high, left.low) < (right.high, right.low) }
 }
 
-/// A registry record for a purge, which makes the nodes forget the names of deleted topics.
+/// A metadata record for a purge: the operation that makes all nodes forget the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
     /// Starts the purge. From now on, all nodes forget the names of deleted topics, including topics that are deleted
     /// later.
@@ -44,11 +46,12 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// Maps fingerprints (hashes) to the topic names that this node still knows. A peer that has forgotten a name sends
-    /// only the fingerprint, and this node uses the map to find the name.
+    /// The topic names that this node still knows, by fingerprint (hash). This lookup is needed because a peer that has
+    /// forgotten a name sends only its fingerprint.
     private var known: [TopicFingerprint: TopicName] = [:]
 
-    /// The last deleted generation of the topic with this fingerprint; 0 if its name is not among the forgotten names.
+    /// Returns the last deleted generation of the topic with this fingerprint, or 0 if the fingerprint is not in this
+    /// set.
     func ended(_ fingerprint: TopicFingerprint) -> UInt32 {
         let bucket = Self.bucket(of: fingerprint)
         let index = position(of: fingerprint, in: bucket)

@@ -1,7 +1,7 @@
-/// Lets topics with the same groups share one list in memory.
+/// Lets topics with the same user groups share one list in memory.
 ///
-/// Every topic stores the groups of its creator, and every record from a peer or a file has its own copy of them.
-/// Without sharing, a user with many groups could fill the memory by creating topics.
+/// Every topic stores its creator's groups, and each record that is decoded contains a new copy of that list. Without
+/// sharing, a user with many groups could fill the memory by creating topics.
 struct GroupLists: Equatable, Sendable {
     /// The maximum number of remembered lists. At the limit, `lists` is emptied. Topics that already share a list keep
     /// sharing it.
@@ -38,6 +38,6 @@ struct GroupLists: Equatable, Sendable {
         return lists.insert(groups).memberAfterInsert
     }
 
-    /// Always true, because a cache must not make two registries differ.
+    /// Always true: this type is only a cache, and must not affect the comparison of two ``Registry`` values.
     static func == (left: GroupLists, right: GroupLists) -> Bool { true }
 }

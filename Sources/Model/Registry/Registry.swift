@@ -1,4 +1,4 @@
-/// The replicated metadata: all topic names, members, removed members and schedules that the cluster has ever had.
+/// The cluster's replicated metadata: topics, member nodes and schedules, including those that have been removed.
 ///
 /// The result of merging records does not depend on their order, so all nodes end up with the same registry.
 package struct Registry: Equatable, Sendable {
@@ -6,7 +6,7 @@ package struct Registry: Equatable, Sendable {
     package private(set) var entries = TopicEntries()
     /// The deleted topics whose names were replaced by fingerprints; nil if the registry has never been purged.
     private var forgotten: ForgottenNames?
-    /// All known members that were not removed, with the name from their newest record.
+    /// The current cluster members, each with the name that it announced most recently.
     package private(set) var members: [NodeID: Member]
     /// The members that an operator has removed. If there are several removal records for one member, the earliest is
     /// kept.
@@ -62,8 +62,8 @@ package struct Registry: Equatable, Sendable {
         return transition(of: entry.name) { $0.merge(shared) }
     }
 
-    /// Saves memory by letting several registries share one object: if this registry has its own copy of `definition`,
-    /// it releases the copy and keeps `definition` instead.
+    /// Replaces this registry's copy of `definition` with the given object, if the two are equal. Several registries
+    /// can then share one object, which saves memory.
     package mutating func share(_ definition: TopicDefinition) {
         guard var entry = entries[definition.name] else { return }
         entry.share(definition)
@@ -91,8 +91,8 @@ package struct Registry: Equatable, Sendable {
         let known = schedules[change.id]
         var entry = known ?? ScheduleEntry(change, stamp: stamp)
         let isNews = entry.merge(change, stamp: stamp)
-        // Store the entry even if the change has no effect on the schedule, because the change may have supplied the
-        // entry's missing `user`.
+        // Store the entry even if the schedule itself is unchanged, because the merge may have filled in the entry's
+        // `user`.
         schedules[change.id] = entry
         scheduleUsage.replace(known, by: entry, id: change.id)
         return isNews || known == nil
@@ -104,8 +104,8 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// The timestamp of the record that created a schedule; zero if the schedule was removed. Every topic that the
-    /// creating node knew at that moment has an earlier creation time.
+    /// The timestamp of the record that created a schedule; zero if the schedule was removed. The timestamp is later
+    /// than the creation time of every topic that existed on the same node at that point.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time
@@ -176,8 +176,8 @@ extension Registry {
         entries[name]?.ended ?? forgotten?.ended(TopicFingerprint(name)) ?? 0
     }
 
-    /// The entry of a topic name. A purge drops the entries of deleted topics. For such a topic, this returns a new
-    /// entry that holds only the number of the last deleted generation.
+    /// Returns the entry for a topic name. If the topic was deleted and its entry was purged, returns a minimal entry
+    /// with only the last deleted generation number.
     package func entry(_ name: TopicName) -> TopicEntry? {
         if let entry = entries[name] { return entry }
         guard let ended = forgotten?.ended(TopicFingerprint(name)), ended > 0 else { return nil }
@@ -240,8 +240,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// For a new topic, the last offsets of the messages that it already has. This is usually empty. It has entries
-    /// only if messages reached this node before the record that creates their topic.
+    /// For a new topic, the last offsets of any messages that reached this node before the topic's creation record did.
+    /// Usually empty.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -22,9 +22,10 @@ extension TopicEntry {
 }
 
 extension TopicEntry.Generation {
-    /// Writes the generation's number and a byte of flags. The flags say which parts follow: the creation (1), the
-    /// settings without an owner (2), and the changes with an owner (4). The initial settings are written as settings
-    /// without an owner, and get the stamp of the creation.
+    /// Writes the generation's number, a byte of flags, and then one part for each flag that is set:
+    /// - 1: the creation.
+    /// - 2: settings that have no `owner` field. The initial settings are written here, with the stamp of the creation.
+    /// - 4: the settings changes that have an `owner` field.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }
         if let creation, let initialSettings {

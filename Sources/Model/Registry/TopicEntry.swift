@@ -2,9 +2,11 @@
 /// reach the same state.
 ///
 /// A topic that is deleted and then created again gets a new generation number. Deleting a generation also deletes all
-/// earlier ones. If several nodes create the same generation, the creation with the earliest (time, origin) determines
-/// the owner, kind, durability and first settings. If several nodes change the settings, the change with the highest
-/// (revision, time, origin) wins. A change that was made for another owner's creation does not count.
+/// earlier ones. Conflicts are resolved as follows:
+/// - Concurrent creations: the earliest (time, origin) wins. It determines the owner, kind, durability and initial
+///   settings.
+/// - Concurrent settings changes: the highest (revision, time, origin) wins. A change is ignored if it names a
+///   different owner than the winning creation.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
@@ -23,9 +25,11 @@ package struct TopicEntry: Equatable, Sendable {
         /// The settings with which the topic was created; nil if the creation is unknown, or if a change has replaced
         /// these settings.
         var initialSettings: TopicSettings?
-        /// The winning change of settings for each owner, newest first. Only a change for the current owner takes
-        /// effect. The others are kept because the owner can still change: an earlier creation by another user may
-        /// arrive late.
+        /// The winning settings change for each possible owner, newest first.
+        ///
+        /// If users A and B create the topic concurrently, nodes can briefly disagree about who owns it. Only the
+        /// change made under the current owner takes effect. The others are kept in case a late creation record changes
+        /// the owner.
         var changes: [Settings] = []
     }
 
@@ -44,7 +48,7 @@ package struct TopicEntry: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
         package let value: TopicSettings
-        /// The owner of the topic that the change was made for; nil if the change applies to any owner.
+        /// Who owned the topic when the change was made; nil if the change applies regardless of the owner.
         package let owner: String?
     }
 
@@ -93,9 +97,8 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The changes that a registry snapshot contains for this entry. Another node can rebuild the entry from them.
-    /// Creations and settings changes keep their original stamps (time and origin). A deletion gets a placeholder
-    /// stamp.
+    /// The entry as a list of changes, for use in a snapshot. Another node can rebuild the entry from them. Creations
+    /// and settings changes keep their original stamps (time and origin). A deletion gets a placeholder stamp.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -103,9 +106,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // The creation record carries the current settings, because the original settings are not kept after a
-                // change. Default settings would be unsafe here: the receiving node would treat a private topic as
-                // public until the record of the settings change arrives.
+                // The original settings are not kept after a change, so put the current settings in the creation
+                // record. Using the defaults would be unsafe: the receiving node would treat a private topic as public
+                // until the settings change arrives.
                 let settings = generation.settings
                 changes.append(
                     (
@@ -144,7 +147,7 @@ package struct TopicEntry: Equatable, Sendable {
         }
     }
 
-    /// Whether a change names an owner. Older builds cannot read such an entry.
+    /// Whether any settings change in this entry has its `owner` field set. Older builds cannot read such an entry.
     package var hasOwnersInChanges: Bool {
         guard case .general(_, _, let generations, _) = storage else { return false }
         return generations.contains { $0.hasOwnersInChanges }
@@ -170,8 +173,8 @@ package struct TopicEntry: Equatable, Sendable {
         for generation in other.generations { merge(generation) }
     }
 
-    /// Saves memory by sharing one definition object: if `definition` equals the entry's own definition, the entry
-    /// keeps `definition` and releases its own copy.
+    /// Replaces the entry's own definition with the given object, if the two are equal. Sharing one object saves
+    /// memory.
     mutating func share(_ definition: TopicDefinition) {
         guard definition == live else { return }
         switch storage {
@@ -246,8 +249,10 @@ extension TopicEntry.Generation {
 }
 
 extension TopicEntry.Settings {
-    /// Whether this change wins against `other`. The same change can arrive with and without its owner, because nodes
-    /// with an older build drop that field. The copy with the owner then wins.
+    /// Whether this change wins a conflict with `other`.
+    ///
+    /// The same change can arrive twice, once without its `owner` field, because older builds drop that field. The copy
+    /// that has the field wins.
     fileprivate func precedes(_ other: Self) -> Bool {
         (revision, stamp, owner == nil ? 0 : 1) > (other.revision, other.stamp, other.owner == nil ? 0 : 1)
     }

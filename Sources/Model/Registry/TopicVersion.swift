@@ -1,7 +1,8 @@
-/// Identifies the state of a topic as one node knows it: the generation, the creation and the last change of settings.
+/// Identifies the state of a topic on one node. It consists of the topic's generation, its creation record and its last
+/// settings change.
 ///
-/// A node attaches the version to data that is not replicated through a journal, such as presence entries. The receiver
-/// can then tell whether it has missed a change that decides who may see the data.
+/// A node attaches this version to data that bypasses the replicated log, such as presence entries. The receiver can
+/// then detect that its own copy of the topic's permissions is out of date.
 ///
 /// The type is a class, so that an optional version has the size of a pointer.
 package final class TopicVersion: Equatable, Sendable {
@@ -45,8 +46,9 @@ package final class TopicVersion: Equatable, Sendable {
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // The sender knows a creation that has lost against an earlier one, so the sender's change of settings may
-        // never take effect here. It is enough that this node has received that change or a newer one.
+        // The topic was created twice concurrently, and the sender knows only the losing creation. The sender's
+        // settings change may therefore never take effect here. Check only that this node has received that change or a
+        // newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }

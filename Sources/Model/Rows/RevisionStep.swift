@@ -1,9 +1,8 @@
-/// How far a write raises the revision of a row, or of a topic's settings.
+/// How much a write increases the revision number of a row or of a topic's settings.
 ///
-/// The highest revision wins a conflict. A write that removes users or groups from a row's readers must win against
-/// concurrent writes that still list them. So the removal raises the revision by a large step, while an ordinary write
-/// adds only 1. Putting this priority in the revision, instead of in a new field, lets nodes of every release choose
-/// the same winner.
+/// When writes conflict, the highest revision wins. A write that revokes access must win against concurrent writes that
+/// keep it. Revoking access therefore increases the revision by a large step, while an ordinary write adds 1. Older
+/// nodes also compare revisions, so they choose the same winner.
 package enum RevisionStep: Sendable {
     /// A write that removes no readers or rights.
     case write
@@ -24,9 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // A removal by the owner jumps to the next multiple of `ownerStep`. A removal by another user adds `userStep`,
-        // but only until the revision is halfway to that multiple. After that, it adds 1. So other users would need
-        // about 500 billion more writes to overtake the owner.
+        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`. Other users must not
+        // be able to overtake that jump. Their removals add `userStep` in the first half of each interval, and only 1
+        // in the second half. Crossing the second half takes about 500 billion writes.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

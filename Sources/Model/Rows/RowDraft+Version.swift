@@ -15,8 +15,8 @@ extension RowDraft {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // Refuse to overwrite a row that the publisher may not read. The error reveals that the key is taken
-        // (`.update`) only if the publisher may create rows. Others get `.create`, just as for an unused key.
+        // Refuse to overwrite a row that the publisher may not read. A publisher without the right to create rows gets
+        // the same error as for an unused key (`.create`), and so cannot tell that the row exists.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
         // The table's owner can delete any row, even without the right to read it. Otherwise, any user could block a
@@ -34,9 +34,8 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // If `isHidden` is true here, the table's owner is deleting a row without being one of its readers. Treat the
-        // deletion as a removal of readers. It then gets a much higher revision, so a concurrent write by one of the
-        // readers cannot undo it.
+        // Here, `isHidden` means that the table's owner is deleting a row that it cannot read. Count that as revoking
+        // access. The deletion then gets a much higher revision, so that a concurrent write cannot undo it.
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
@@ -47,8 +46,8 @@ extension RowDraft {
         writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
     }
 
-    /// Whether `readers` is certain to let the table's owner read the row. Access through a group does not count,
-    /// because only the owner's token says which groups the owner belongs to.
+    /// Whether `readers` is certain to let the table's owner read the row. Groups are ignored, because the owner's
+    /// groups are in the owner's token, which is not available here.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
         !owner.isEmpty && readers?.users.contains(owner) ?? true
     }

@@ -42,8 +42,8 @@ package struct RowReaders: Equatable, Sendable {
     }
 }
 
-/// Who could read earlier versions of a row. Readers who lose access with the new version are told to delete their copy
-/// of the row.
+/// The users and groups that could read earlier versions of a row. When a new version takes away their access, they are
+/// told to delete their copy.
 package enum FormerReaders: Equatable, Sendable {
     case nobody
     case some(RowReaders)
@@ -59,8 +59,8 @@ package enum FormerReaders: Equatable, Sendable {
         case .everybody: return .everybody
         case .some(let known):
             let all = known.union(readers)
-            // If the list gets too long, keep only the latest readers. Falling back to `.everybody` would reveal the
-            // row's key to users who could never read it.
+            // If the combined list is too long, keep only `readers`. Falling back to `.everybody` would reveal the
+            // row's key to users who never had access to the row.
             let isShort =
                 all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
             return isShort ? .some(all) : .some(readers)

@@ -38,13 +38,13 @@ extension RowVersion {
 /// Computes how much a row counts toward a node's row limit. A row with a long key or many readers counts as several
 /// rows.
 package enum RowSize {
-    /// The number of bytes that count as one extra row. Only the memory of the key and of the readers' names counts.
+    /// A row counts as one extra row for every 256 bytes used by its key and its readers' names.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The row's next write will add `readers` to `former`. The weight includes that extra memory in advance. So the
-    /// weight does not rise when a write deletes the row, removes readers or changes only the value.
+    /// The next write to the row will copy `readers` into `former`. That memory is counted in advance. As a result,
+    /// deleting the row, removing readers or changing the value never increases the weight.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

@@ -1,10 +1,10 @@
 /// The extra fields of a message that writes a table row. The message's key identifies the row, and the payload is the
 /// row's value. The payload `null` deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The row's revision number. A new row has revision 1. Each write adds 1 to the row's highest revision known to
-    /// the publishing node. A write that removes readers adds more: see ``RevisionStep``.
+    /// The row's revision number, starting at 1. Each write adds 1 to the highest revision that the publishing node
+    /// knows. A write that revokes access adds more: see ``RevisionStep``.
     ///
-    /// A write gets revision 0 if it duplicates one that was made by a peer, or by this node before a restart. This
+    /// Revision 0 marks a duplicate of a write that was first made on another node or before a restart. The low number
     /// keeps the duplicate from replacing the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
@@ -53,7 +53,7 @@ package struct RowHead: Equatable, Sendable {
         self.former = former
     }
 
-    /// Creates the head from a record. Returns nil if the record is not a row.
+    /// Extracts a row's metadata from a record. Returns nil if the record does not write a row.
     package init?(_ record: Record) {
         guard let message = record.message, let row = message.row, message.key != nil else { return nil }
         self.init(
@@ -86,8 +86,7 @@ package enum RowEvent: String, Sendable {
 package struct RowDraft: Sendable {
     /// How the row's readers change.
     package enum Readers: Sendable {
-        /// Keep the readers of the previous version. If there is no previous version, everybody who may read the table
-        /// can read the row.
+        /// Keeps the row's current readers. A new row can be read by everybody who may read the table.
         case kept
         /// Set these readers; nil for everybody who may read the table.
         case changed(RowReaders?)
@@ -96,8 +95,8 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The publisher's rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, who may change only the rows that they can read. If the value is nil, as it is for an admin, read
-    /// access is not checked.
+    /// The publisher, used to check that they can read the row that they want to change. Nil skips the check, as for
+    /// admins.
     package let writer: Principal?
     /// The name of the table's owner; empty if the table has none.
     package let owner: String

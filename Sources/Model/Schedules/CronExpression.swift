@@ -75,8 +75,8 @@ package struct CronExpression: Equatable, Sendable {
         return needsBothDays ? isOfMonth && isOfWeek : isOfMonth || isOfWeek
     }
 
-    /// The first time of day, at or after `minute`, that matches the hour and minute fields. Both the result and
-    /// `minute` are in minutes since midnight.
+    /// Returns the first time of day, at or after `minute`, that matches the expression. Both times are in minutes
+    /// since midnight.
     private func firstMinute(from minute: Int64) -> Int64? {
         for hour in minute / 60..<24 where has(hours, hour) {
             let first = hour == minute / 60 ? minute % 60 : 0

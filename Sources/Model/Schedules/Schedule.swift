@@ -5,8 +5,8 @@ package struct Schedule: Equatable, Sendable {
     package let name: String
     package let timing: Timing
     package let action: Action
-    /// The user who created the schedule, with the roles and groups from their token. The rights of these roles and
-    /// groups are looked up again each time the action runs.
+    /// The user who created the schedule, with the roles and groups from their token. Each time the action runs, the
+    /// node checks what those roles and groups are currently allowed to do.
     package let creator: Principal
     package let created: WallTime
 
@@ -33,8 +33,8 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
     /// counts towards these limits for another 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days, from the start of the
-    /// hour of its removal. Even after this time, a new schedule cannot reuse the removed schedule's id.
+    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. The time of removal
+    /// is rounded down to the hour. The id itself can never be reused.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {
@@ -107,8 +107,8 @@ package struct ScheduleEntry: Equatable, Sendable {
     /// The time and origin of the record that created the schedule. Once the schedule is removed, the stamp comes from
     /// the earliest removal record instead.
     package private(set) var stamp: Stamp
-    /// The schedule's creator, kept even after the schedule is removed. nil if this node has received the schedule's
-    /// removal but not its creation.
+    /// The schedule's creator, which is kept after the schedule is removed. It is nil if this node has received only
+    /// the removal record.
     package private(set) var user: String?
 
     package init(_ change: ScheduleChange, stamp: Stamp) {
@@ -117,8 +117,8 @@ package struct ScheduleEntry: Equatable, Sendable {
         user = schedule?.creator.user
     }
 
-    /// Ignores `user`, because a node does not know the user if it has received the schedule's removal but not its
-    /// creation.
+    /// Compares all fields except `user`, which is missing on a node that has received only the schedule's removal
+    /// record.
     package static func == (left: ScheduleEntry, right: ScheduleEntry) -> Bool {
         (left.schedule, left.stamp) == (right.schedule, right.stamp)
     }
@@ -141,10 +141,11 @@ package struct ScheduleEntry: Equatable, Sendable {
     /// The change from which a node can rebuild this entry: the schedule's creation or its removal.
     package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
 
-    /// The changes from which a node can rebuild this entry together with its ``user``.
+    /// The changes from which a node can rebuild this entry, including its ``user``.
     ///
-    /// The format of a removal has no field for the user. So a placeholder creation follows the removal and names the
-    /// user. Older builds can read this too. The placeholder never runs, because a removal overrides every creation.
+    /// A removal record has no field for the user. To store the user in a format that older builds can read, the
+    /// removal is followed by a dummy creation record. The dummy schedule never runs, because a removal overrides every
+    /// creation.
     func checkpointChanges(id: String) -> [ScheduleChange] {
         guard schedule == nil, let user else { return [snapshotChange(id: id)] }
         let placeholder = Schedule(
