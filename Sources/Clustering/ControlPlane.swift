@@ -1,20 +1,19 @@
 import Model
 
-/// The cluster as one node sees it: its members, and what is replicated between them.
+/// Coordinates cluster membership and replication on one node. Runs on the control thread.
 ///
-/// The control thread owns the control plane. ``Membership`` runs apart from it, so that gossip never waits for
-/// ``Replication``. The control plane links the two. It opens connections to members that become alive, and tells
-/// replication which members are dead.
+/// ``Membership`` runs separately, so that gossip never waits for ``Replication``. The control plane links the two: it
+/// connects to members that become alive, and tells replication which members are dead.
 package struct ControlPlane {
     /// A copy of the membership, as of the latest ``Input/membership(_:_:)``.
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to disconnect from removed members; nil if no disconnect is pending. It is set once a removal is synced.
-    /// The initial value means "at once", because the log may already contain removals when this process starts.
+    /// When to disconnect from removed members, or nil if no disconnect is pending. Set when a removal is synced. It
+    /// starts at zero so that members removed before a restart are disconnected at once.
     private var departuresAt: MonotonicTime? = .zero
-    /// The version of the peer list that the event loops have; nil if the list must be resent.
+    /// The version of the peer list that was last sent to the event loops, or nil if the list must be resent.
     private var toldPeers: UInt64?
     /// Whether this node is leaving at an operator's request. A node normally stops as soon as it learns that it was
     /// removed, but a leaving node keeps running for a while.
@@ -33,7 +32,8 @@ package struct ControlPlane {
 
     /// An event that the control plane must process.
     package enum Input: Sendable {
-        /// The membership has handled an input, with these effects. The caller has already sent the packets and hellos.
+        /// The new membership state, and the effects that its last update produced. The caller has already sent the
+        /// packets and hellos among those effects.
         indirect case membership(Membership, [MembershipEffect])
         /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
@@ -59,8 +59,8 @@ package struct ControlPlane {
         case reportLivingPeers
         /// Whether the disk accepts records.
         case accepting(Bool)
-        /// The node is about to leave the cluster permanently. When it later learns that it was removed, it keeps
-        /// running for a while instead of stopping at once.
+        /// The node is about to leave the cluster permanently, so it must not stop immediately when it learns of its
+        /// removal.
         case leaving
         /// The node's departure is cancelled.
         case staying
@@ -75,7 +75,7 @@ package struct ControlPlane {
         case connect(NodeID, at: HostPort)
         case disconnect(NodeID)
         case memberChanged(Member, from: MemberState?)
-        /// This node was told to join these addresses, but none of them has ever answered.
+        /// None of the addresses that this node was told to join has ever answered.
         case isolated([HostPort])
         /// Another process uses this node's id, so the current process must exit.
         case conflict(NodeID)
@@ -94,9 +94,9 @@ package struct ControlPlane {
         min(departuresAt ?? .distantFuture, replication.nextDeadline(after: now))
     }
 
-    /// Whether there is a lane (a replication connection) to any peer.
+    /// Whether this node has a replication connection to any peer.
     ///
-    /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the control plane.
+    /// This method changes nothing. It is `mutating` to keep the compiler from copying the control plane.
     package mutating func hasLanes() -> Bool { replication.hasLanes }
 
     /// All members including this node, sorted by id.
@@ -121,8 +121,9 @@ package struct ControlPlane {
                 peer.origins.filter { peer[$0, .system] > held[$0, .system] }
             })
         guard behind.isEmpty else {
-            // Received messages count as progress too, because a peer sends them in the same stream as the registry
-            // records. Topics that arrive in a snapshot have no positions, so add the number of topics.
+            // Measure progress as the number of records received plus the number of known topics. Messages count
+            // because they share a stream with the registry's records. Topics count because those that arrive in a
+            // snapshot do not advance any position.
             let positions = behind.flatMap(held.positions(of:))
             return .fetching(progress: positions.reduce(UInt64(topics), &+))
         }
@@ -182,8 +183,7 @@ package struct ControlPlane {
         effects.append(.peers(replication.livingPeers))
     }
 
-    /// Reads the removed members from the registry (the replicated cluster metadata), and reports them to membership
-    /// and replication.
+    /// Tells membership and replication which members the registry lists as removed.
     private mutating func applyDepartures(in turn: inout ReplicationTurn, into effects: inout [Effect]) {
         guard let due = departuresAt, due <= turn.now else { return }
         departuresAt = nil
@@ -232,8 +232,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The subscriber counts that peers have announced, converted to presence events. These events are for an event
-    /// loop that starts late and has missed the announcements.
+    /// The subscriber counts that peers have announced, as presence events. Used to bring a newly started event loop up
+    /// to date.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }

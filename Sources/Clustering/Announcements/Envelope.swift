@@ -11,7 +11,7 @@ package struct Envelope: Equatable, Sendable {
     package let sender: Int
     /// The content, which only event loops can decode.
     package let bytes: [UInt8]
-    /// A message that cannot reach its node is returned to the sending event loop. This policy decides when.
+    /// Decides when a message that cannot be delivered is returned to its sender.
     package let returnPolicy: ReturnPolicy
     /// The minimum wire format version that the receiver needs to decode the content.
     package let needs: UInt8

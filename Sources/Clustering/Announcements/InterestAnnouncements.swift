@@ -1,16 +1,16 @@
 import Model
 
-/// Tracks this node's interest: the memory topics that its clients subscribe to. Also tracks which version of the
-/// interest each peer has confirmed.
+/// Tracks which in-memory topics this node's clients subscribe to, and which version of that list each peer has
+/// confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// The filter changes that at least one reachable member has not confirmed yet, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// For each peer, the newest version of this node's subscribed filters that the peer has confirmed. The entry is
-    /// kept when the peer restarts.
+    /// For each peer, the newest version of this node's subscription list that the peer has confirmed. The entry
+    /// survives a restart of the peer.
     private var forwarding: [NodeID: UInt64] = [:]
 
-    /// The difference between an older version and the current one.
+    /// The filters that were added and removed since an older version.
     package struct Difference {
         package let base: UInt64
         package var added: Set<TopicFilter> = []
@@ -55,8 +55,8 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has confirmed this node's subscription to the topic. From the confirmation on, the peer forwards
-    /// every message of the topic, so any missing message counts as a gap.
+    /// Whether a peer has confirmed this node's subscription to the topic. After confirming, the peer must forward
+    /// every message in the topic.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }

@@ -1,7 +1,7 @@
 import Model
 
-/// The filters with which this node's clients subscribe to memory topics. The set has a version and is announced to
-/// peers.
+/// The versioned set of topic filters that this node's clients use to subscribe to in-memory topics. The set is
+/// announced to peers.
 struct LocalInterest {
     private var counts: [TopicFilter: Int] = [:]
     /// For each filter, the version of the set in which the filter was added.
@@ -37,8 +37,7 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Finds the oldest filter that matches `topic`, and returns the version in which it was added; nil if no filter
-    /// matches.
+    /// Returns the version that added the oldest filter matching `topic`, or nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

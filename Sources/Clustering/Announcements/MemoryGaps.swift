@@ -18,12 +18,13 @@ package struct MemoryGaps {
     /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
 
-    /// Records a gap: a partition has messages up to `offset`, but this node lacks some of them. If a record revealed
-    /// the gap by arriving out of order, pass it as `record` to have it buffered. If there are too many gaps already,
-    /// the missing messages are reported as lost instead.
+    /// Records that this node is missing some of a partition's messages up to `offset`, so that they can be fetched. If
+    /// there are too many gaps already, reports the messages as lost instead.
     ///
-    /// - Parameter run: the current process of the publishing node. If a different process wrote the partition, the
-    ///   call does nothing.
+    /// - Parameters:
+    ///   - record: the out-of-order record that revealed the gap, if any. It is buffered.
+    ///   - run: the current process of the publishing node. The call does nothing if another process wrote the
+    ///     partition.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -59,8 +60,8 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Ends a fetch. Called when `node` has sent its whole answer, which can lack messages that `node` no longer has.
-    /// Buffered out-of-order records that are now in sequence are passed to the ledger.
+    /// Finishes fetching a partition's missing messages, after `node` has sent all that it still has. Buffered records
+    /// that are now in order are passed to the ledger.
     ///
     /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
@@ -95,8 +96,8 @@ package struct MemoryGaps {
         origins[node]?.startFetch(timeout: settings.fetchTimeout, in: &turn)
     }
 
-    /// Call this when the other node has restarted or the connection to it has changed. The answer to the pending fetch
-    /// is then lost, so this method allows a new fetch.
+    /// Allows a new fetch from `node`. Call this when that node restarts or its connection changes, because the answer
+    /// to the current fetch will never arrive.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
     /// Checks the gaps in the messages from one node:

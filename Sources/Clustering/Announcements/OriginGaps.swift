@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// The gaps in the memory topic messages that one peer has published. This node fetches the missing messages from the
-/// peer's ring buffers, one partition at a time.
+/// Tracks the messages that this node has missed from one peer's in-memory topics. They are fetched from the peer's
+/// ring buffers, one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
     private(set) var queue = Deque<MemoryPartition>()
@@ -12,8 +12,8 @@ struct OriginGaps {
     /// When the first partition in `queue` was requested from the node; nil if it has not been requested yet.
     var requestedAt: MonotonicTime?
 
-    /// The messages that are missing from a partition: those after this node's last offset, up to the high watermark.
-    /// Messages in this range that have arrived out of order wait in `early`.
+    /// The range of messages missing from a partition. It starts after this node's last offset and ends at
+    /// `highWatermark`.
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64
@@ -25,8 +25,8 @@ struct OriginGaps {
 
     var isEmpty: Bool { gaps.isEmpty }
 
-    /// Creates or extends a partition's gap, so that it reaches `highWatermark`. Returns false if a new gap is needed
-    /// but there are already `limit` gaps.
+    /// Records that a partition's messages are missing up to `highWatermark`. Returns false if that would exceed
+    /// `limit` partitions with missing messages.
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if let known = gaps[memoryPartition]?.highWatermark {
             gaps[memoryPartition]?.highWatermark = max(known, highWatermark)

@@ -1,13 +1,13 @@
 import Model
 
-/// Which clients are present and which are typing. Each node announces this for its own clients.
+/// Tracks which clients are present or typing in each topic. Each node announces its own clients, and a peer's
+/// announcements are kept while that peer is considered alive.
 ///
-/// A peer's announcements are kept as long as the peer is considered alive.
+/// Announcements travel separately from topic changes and can overtake them. If the change makes a topic private, this
+/// could leak who is in the topic. Each entry for a member or typing user therefore carries the ``TopicVersion`` known
+/// to its sender, and the receiver holds the entry back until it knows that version too.
 ///
-/// Announcements travel separately from replicated records. So an announcement can arrive before an earlier change to
-/// its topic, such as one that makes the topic private. To prevent a leak, the entry of a member or a typing user
-/// carries the ``TopicVersion`` that the announcing node knew. The receiving node holds the entry back until its own
-/// registry has reached that version. When a topic is deleted, the receiving node removes the topic's entries.
+/// Deleting a topic removes its entries.
 package struct PresenceAnnouncements {
     /// Returns the registry's entry for a topic name; nil if no topic has had this name.
     package typealias TopicLookup = (TopicName) -> TopicEntry?
@@ -16,8 +16,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// The event loops that are waiting for a confirmation, ordered by `version`. Each loop waits until all reachable
-    /// members have received its `version` of this node's presence set.
+    /// The event loops that are waiting for their presence changes to reach all reachable members. `version` is the
+    /// version of the presence set that includes those changes. Ordered by `version`.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -38,8 +38,8 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// The items that bring a peer up to date from version `told`. Normally, the items contain the changes since that
-    /// version. If some of those changes have been discarded, the items contain the whole presence set instead.
+    /// Returns the updates for a peer that has version `told` of this node's presence set. These are the changes since
+    /// that version, or the whole set if some of the changes are no longer kept.
     ///
     /// - Parameter wireVersion: the version of the wire format that the peer supports.
     package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
@@ -79,8 +79,8 @@ package struct PresenceAnnouncements {
     /// The version of a peer's announcements that this node has; 0 for none.
     package func version(of peer: NodeID) -> UInt64 { peers[peer]?.version ?? 0 }
 
-    /// Applies the changes that a peer has made since version `base`. Ignores them if this node's copy of the peer's
-    /// presence set is at another version.
+    /// Applies a peer's presence changes since version `base`. Does nothing unless this node's copy of the peer's set
+    /// is at exactly that version.
     package mutating func merge(
         _ changes: [PresenceChange], base: UInt64, from peer: NodeID, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -113,8 +113,8 @@ package struct PresenceAnnouncements {
     ) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         for change in changes {
-            // Discard any older entry for this key that is still held back. An entry that is already visible stays
-            // visible until the new entry is applied.
+            // This change replaces any older entry for the same key that is still waiting to be applied. An entry that
+            // was already applied stays visible for now.
             peers[peer]?.discardHeld(change.key)
             switch change.standing(topics) {
             case .current: shifts += apply([change], of: peer)
@@ -140,8 +140,8 @@ package struct PresenceAnnouncements {
         if what == .updated, key.scope.kind.isShownToReaders, previous?.looksLike(entry) == true { return nil }
         var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
         guard key.scope.kind == .member else { return shift }
-        // Count the new entry before removing the old entry. Otherwise, a mere change of state would look as if the
-        // user had left.
+        // Count the new entry before removing the old one. Otherwise the user's count could drop to zero, and a change
+        // of state would be reported as leaving.
         if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
         if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
@@ -149,19 +149,19 @@ package struct PresenceAnnouncements {
 
     // MARK: Changes to topics
 
-    /// Call this after a record has changed the registry. Removes the entries of a deleted topic, and applies the
-    /// entries that were held back until this record arrived.
+    /// Updates presence after a record has changed the registry. Removes the entries of a deleted topic, and applies
+    /// the entries that were waiting for this record.
     package mutating func registryChanged(by item: Sequenced, topics: TopicLookup) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         var name = item.transition?.name
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // A record that repeats a topic's current settings has no `transition`, so take the name from its body. Entries
-        // may be held back until this record arrives.
+        // Entries may be waiting for this record even if it only repeats the topic's current settings. Such a record
+        // has no `transition`, so take the topic's name from its body.
         if case .topic(let change) = item.record.body { name = change.name }
-        // After a purge, the record of a deletion may have only the topic's fingerprint and not its name. Look for the
-        // name among the entries that are held back.
+        // After a purge, a deletion record may hold only a hash of the topic's name. Search the waiting entries for a
+        // name with that hash.
         if name == nil, case .purge(.forgotten(let fingerprint, _)) = item.record.body {
             name = peers.values.compactMap { $0.heldName(fingerprint) }.first
         }
@@ -173,8 +173,8 @@ package struct PresenceAnnouncements {
         return shifts
     }
 
-    /// Removes a topic's members and typing users. Only entries for `generation` or an earlier generation of the topic
-    /// are removed.
+    /// Removes the members and typing users of a topic. Keeps those of a newer topic with the same name, which has a
+    /// generation above `generation`.
     private mutating func removeEntries(
         of name: TopicName, through generation: UInt32, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -236,7 +236,7 @@ extension TopicName {
 }
 
 extension PresenceChange {
-    /// How a change relates to this node's registry.
+    /// Whether a presence change can be applied, given what this node knows about its topic.
     fileprivate enum Standing {
         case current
         /// The entry belongs to a deleted topic.
@@ -255,8 +255,8 @@ extension PresenceChange {
         return isReached ? .current : .early(entry)
     }
 
-    /// Adds this node's version of the topic to a presence change of a local client. If the topic has been deleted in
-    /// the meantime, returns a removal instead.
+    /// Tags a local client's presence change with the current version of its topic. Returns a removal instead if the
+    /// topic has been deleted.
     fileprivate func withTopicVersion(_ topics: PresenceAnnouncements.TopicLookup) -> PresenceChange {
         guard case .set(let key, var entry) = self, key.scope.kind.isShownToReaders else { return self }
         if case .obsolete = standing(topics) { return .remove(key) }
@@ -264,10 +264,10 @@ extension PresenceChange {
         return .set(key, entry)
     }
 
-    /// Adapts the change for a peer whose wire format version is `version`.
+    /// Converts the change to a form that a peer with wire format `version` can read.
     ///
-    /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The change
-    /// cannot simply be left out, because both nodes count the changes to calculate the set's version.
+    /// An unsupported change becomes a removal that has no effect. Omitting it would put the nodes out of step, because
+    /// each change increments the version of the presence set.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

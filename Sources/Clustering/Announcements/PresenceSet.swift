@@ -37,8 +37,8 @@ struct PresenceSet: Equatable {
         }.sorted { $0.key < $1.key }
     }
 
-    /// Returns the changes that remove a topic's members and typing users. Only entries for `generation` or an earlier
-    /// generation of the topic are included.
+    /// Returns the changes that remove the members and typing users of a topic. Skips those of a newer topic with the
+    /// same name, which has a generation above `generation`.
     func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
         [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
             let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in
@@ -91,15 +91,15 @@ struct PeerPresence {
     private(set) var set = PresenceSet()
     /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
-    /// The entries that are held back until a change to a topic reaches this node, keyed by that topic's name. They are
-    /// not in `set` yet.
+    /// Entries that arrived before a topic change that they depend on, keyed by the topic's name. They move to `set`
+    /// once that change arrives.
     private var held: [TopicName: [PresenceKey: PresenceEntry]] = [:]
     private var heldCount = 0
     /// The topic names in `held`, keyed by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries that are kept for one peer. The same limit applies separately to the
-    /// entries that wait for changes to topics. Further entries are ignored.
+    /// The maximum number of presence entries kept for one peer. Further entries are ignored. Entries that are waiting
+    /// for a topic change have a separate limit of the same size.
     static let entryLimit = 524_288
 
     /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
@@ -147,12 +147,12 @@ struct PeerPresence {
         guard held[name]?.removeValue(forKey: key) != nil else { return }
         heldCount -= 1
         guard held[name]?.isEmpty == true, let index = held.index(forKey: name) else { return }
-        // Use the fingerprint of the stored key and not that of `name`. The two strings can be equal but differ in
-        // their Unicode encoding, which gives them different fingerprints.
+        // Hash the stored key, not `name`. Swift strings with different Unicode encodings can compare equal, but their
+        // fingerprints differ.
         heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
     }
 
-    /// The name of the topic with this fingerprint; nil if no entries are held back for that topic.
+    /// Looks up a topic's name by its hash. Finds only topics for which entries are waiting to be applied.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
     /// The held-back entries that may be waiting for a change to this topic, sorted by key.

@@ -1,9 +1,9 @@
 import Model
 
-/// The subscriber counts that a node sends to its peers, and the time until it counts again.
+/// The subscriber counts that a node sends to its peers, and the time until the next report.
 ///
-/// The control plane encodes a report for each peer, and decodes the report of each peer. This work blocks replication.
-/// To keep it short, a report has a limited size, and a node with many subscribed topics reports less often.
+/// Reports are encoded and decoded on the control thread, which delays replication. For that reason their size is
+/// limited, and a node with many subscribed topics reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.
     package static let maximumTopics = 30_000
@@ -11,7 +11,7 @@ package struct SubscriberCountReport: Sendable {
     package static let maximumBytes = LaneItem.wholeBytes
     /// The longest time between two reports, in seconds.
     package static let maximumInterval = 10
-    /// The interval grows with the size of the counts: by one second for every 128 KiB.
+    /// Each 128 KiB of subscriber counts adds one second to the time between reports.
     private static let bytesPerSecond = 128 * 1_024
 
     private typealias Entry = (key: TopicName, value: UInt64)

@@ -29,7 +29,7 @@ package struct GossipPacket: Equatable, Sendable {
         case ping(UInt32)
         /// Answers a ping or a ping request, and repeats its number.
         case acknowledgement(UInt32)
-        /// Replies to a ping request: the sender has no answer from the target so far.
+        /// Reports that the target of a ping request has not answered yet.
         case nack(UInt32)
         /// Asks the receiver to ping `target` on the sender's behalf. `boot` identifies the target's process.
         case pingRequest(UInt32, target: NodeID, boot: Boot)
@@ -37,7 +37,7 @@ package struct GossipPacket: Equatable, Sendable {
         case gossip
         /// The sender's member list or a part of it. If `wantsReply`, the receiver answers with its own list.
         case sync(wantsReply: Bool)
-        /// Tells a process that it must not use its node id. `owner` is the process that already has this id.
+        /// Tells a process that its node id is already in use by the process `owner`.
         case refused(Run, owner: Run)
         /// Tells a process that its node was removed from the cluster.
         case removed(Run)
@@ -61,8 +61,8 @@ package struct MemberUpdate: Equatable, Sendable {
     /// `member` is `suspect`.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of accusers in an update. An accuser is a member that suspects another member of having
-    /// failed. More accusers get the suspect declared dead sooner, but only up to this number.
+    /// The maximum number of members that an update can list as suspecting another member. Each one, up to this limit,
+    /// shortens the time until the suspect is declared dead.
     package static let maximumAccusers = 4
 }
 

@@ -1,8 +1,8 @@
 import Model
 
-/// What this node knows about a member of the cluster. The node also keeps such a record for itself.
+/// What this node knows about one member of the cluster, which may be the node itself.
 ///
-/// During the life of one process (a ``Run``), only `incarnation` and `state` change. An encoded record is at most
+/// Only `incarnation` and `state` change while the member's process is running. An encoded record is at most
 /// ``maximumBytes`` long.
 package struct Member: Hashable, Sendable {
     /// The permanent identity of the node.
@@ -11,8 +11,8 @@ package struct Member: Hashable, Sendable {
     package let name: String
     /// The process that the record describes.
     package let run: Run
-    /// A version number that starts at 0. The process raises it to override earlier reports about itself: when it
-    /// refutes a false suspicion, for example, or announces a shutdown.
+    /// The version of this member's state, starting at 0. The member raises it to override earlier reports about
+    /// itself, for example to refute a suspicion that it has failed.
     package internal(set) var incarnation: UInt64
     /// The state of the process, as far as this node knows.
     package internal(set) var state: MemberState
@@ -51,11 +51,10 @@ package struct Member: Hashable, Sendable {
 
 /// One process of a node, identified by its start time and its random boot id.
 ///
-/// Runs of a node are ordered by start time. If the start times are equal, the boot id decides. The record of a
-/// restarted process therefore replaces the old record, even though its incarnation starts again at 0.
+/// Values are ordered by start time, then by boot id. After a restart, the new process therefore sorts later, and its
+/// member record replaces the old one.
 package struct Run: Hashable, Comparable, Sendable {
-    /// When the process started, in milliseconds since 1970. Always later than the start of the node's previous
-    /// process.
+    /// When the process started, in milliseconds since 1970. This value increases with every restart of the node.
     package let epochMilliseconds: UInt64
     /// The random id of the process.
     package let boot: Boot

@@ -83,8 +83,8 @@ package struct Membership: Sendable {
         seeds.answered(hostPort, by: node)
         let address = ProcessAddress(node: node, boot: boot, hostPort: hostPort)
         if node == local.id {
-            // The peer has this node's id. If the peer is another process, ping it. The answer shows which of the two
-            // processes started first.
+            // The peer has the same node id as this node. If it is a different process, ping it to learn which process
+            // started first.
             if boot != local.boot { send(.ping(pingNumbers.next()), to: address, into: &effects) }
             return
         }
@@ -130,8 +130,8 @@ package struct Membership: Sendable {
         if !isolation.isEmpty { effects.append(.isolated(isolation)) }
     }
 
-    /// Checks whether this process was stalled (paused). If so, postpones the timers and gives later probes more time.
-    /// This avoids false timeouts, because answers may have arrived during the stall and still be unread.
+    /// If this process has been paused, postpones the timers and gives later probes more time. Answers that arrived
+    /// during the pause may still be unread, so a timeout now could blame a healthy member.
     private mutating func allowForStall(at now: MonotonicTime) {
         let stall = now - nextTimeout
         guard stall > settings.stallTolerance else { return }
@@ -225,15 +225,14 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // If the sender is still unknown, exchange member lists to get its record. A `.sync` packet (see above) needs
-        // no exchange: it is part of a member list, and every list starts with the sender's record.
+        // If the sender is still unknown, exchange member lists to get its record. This is unnecessary for `.sync`
+        // packets, because the sender is already sending its list.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Returns whether the packet should be processed further. This method handles two special cases itself:
+    /// Returns whether the packet should be processed further. Handles two special cases itself:
     ///
-    /// - Two processes use the same node id. One of them must give it up. To decide which, this node may first ping the
-    ///   older process.
+    /// - The packet reveals that two processes use the same node id.
     /// - The packet says that this process was refused or removed from the cluster.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
@@ -250,8 +249,8 @@ package struct Membership: Sendable {
         default: break
         }
         if sender.node == local.id {
-            // The sender has this node's id. Either this node has contacted itself through a seed address, or another
-            // process uses the same id. If two processes are both running, the older one keeps the id.
+            // The sender has the same node id as this node. If it is a different process, the older of the two keeps
+            // the id. If it is this process, the node has contacted itself through a seed address.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -316,16 +315,17 @@ package struct Membership: Sendable {
             merge(update, from: node, isList: isList, at: now, into: &effects)
         }
         guard !hasEnded, let known = view.others[node], known.run == packet.sender.run else { return }
-        // Apply the state that the sender reports for itself in the packet header. Most suspicions end this way.
+        // Apply the state that the sender reports for itself in the packet header. This is the usual way for a
+        // suspected member to prove that it is alive.
         let reported = known.with(incarnation: packet.sender.incarnation, state: packet.sender.state)
         merge(reported, at: now, into: &effects)
     }
 
     /// Merges what `sender` reports about a member.
     ///
-    /// If the report is part of a member list (`isList`), a member that is reported as dead is only marked as suspect.
-    /// The reason is that after a network partition, each side lists the members of the other side as dead. Those
-    /// members need time to show that they are alive.
+    /// When a full member list (`isList`) reports a member as dead, that member is only marked as suspect. After a
+    /// network partition, each side lists the other side as dead, and those members need time to show that they are
+    /// alive.
     private mutating func merge(
         _ update: MemberUpdate, from sender: NodeID, isList: Bool, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -340,8 +340,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // If another member reported a new or returning process, send that process a hello now, so that a session is
-        // ready for the first ping.
+        // If this is news of a member that has joined or come back, send it a hello now so that a session is ready for
+        // the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -379,8 +379,8 @@ package struct Membership: Sendable {
 
     // MARK: Conflicts
 
-    /// Called when a new process claims the node id of a living process (the incumbent). Starts to ping the incumbent
-    /// to see whether it is still running. Does nothing if this check is already in progress.
+    /// Handles a new process that claims the node id of a living member. Starts pinging the member to see whether it is
+    /// still running, unless that check is already in progress.
     private mutating func challenge(
         _ incumbent: Member, by newcomer: Run, at address: ProcessAddress, now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -391,8 +391,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Performs the due steps of all node id conflicts (see `challenge`). In each conflict, pings the current owner of
-    /// the id. If the owner has answered none of the pings, the id goes to the new process.
+    /// Advances the conflicts in which two processes claim the same node id. Pings the current owner of the id, and
+    /// gives the id to the new process if none of the pings is answered.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -453,8 +453,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // This node itself was removed, so stop. The exception is a node that is already leaving at an
-                // operator's request. That node must keep running until all members know that it has left.
+                // This node itself was removed, so stop. If it is leaving voluntarily, keep running so that it can tell
+                // the other members.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)

@@ -2,9 +2,9 @@ import Model
 
 /// The actions that the caller of ``Membership`` must perform. They are performed in order.
 package enum MembershipEffect: Equatable, Sendable {
-    /// Encrypt the packet and send it to the node's process that `boot` identifies. Packets may be lost, duplicated or
-    /// reordered, but not forged. If there is no session with that process yet, send a hello to the address. The caller
-    /// may then drop the packet.
+    /// Encrypt the packet and send it to the process identified by `boot`. If there is no session with that process
+    /// yet, send a hello to the address; the packet may then be dropped. The transport may lose, duplicate or reorder
+    /// packets, but must prevent forgery.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
     /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
     /// Make that call even if a session with the answering process existed before.
@@ -13,8 +13,8 @@ package enum MembershipEffect: Equatable, Sendable {
     case changed(Member, from: MemberState?)
     /// This node was told to join the cluster through these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id. This process has stopped taking part in the cluster and must exit. If this
-    /// node is restarted, its new start time must be later than the start time of that other process.
+    /// Another process owns this node's id, so this process must exit. After a restart, this node must use a later
+    /// start time than that of the other process.
     case conflict(NodeID, with: Run)
     /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
     /// then start again as a new node.

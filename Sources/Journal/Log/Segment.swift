@@ -2,8 +2,8 @@ import Model
 
 /// What the log keeps in memory about one segment file.
 package struct Segment: Sendable {
-    /// The segment's number, starting at 1. It can change when the indexes are rebuilt. A segment with a higher
-    /// `firstSequence` has a higher number.
+    /// The segment's number. Numbers start at 1 and increase from older to newer segments. They can change when the
+    /// indexes are rebuilt.
     package let number: UInt32
     /// The local sequence number in the file's name. No record in the file has a lower number.
     package let firstSequence: UInt64
@@ -11,15 +11,14 @@ package struct Segment: Sendable {
     package var size: Int
     /// The total size of the retained messages in this segment, in bytes on disk.
     package var liveBytes = 0
-    /// The total size of the system records (changes to topics and members) in bytes. These records do not prevent
-    /// deleting the segment, because a checkpoint preserves their effect.
+    /// The total size in bytes of the records that change topics or members. The segment can be deleted even if it
+    /// holds such records, because a checkpoint stores their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
-    /// For each journal (the records of one process for one group of topics), the highest position in this segment.
+    /// The highest position of each journal in this segment.
     private(set) var positions = VersionVector()
-    /// For each journal (the records of one process for one group of topics), the lowest position in this segment; 0
-    /// for none.
+    /// The lowest position of each journal in this segment, or 0 if the segment has no record of that journal.
     private(set) var firstPositions = VersionVector()
     /// A sparse index with one entry per 64 KiB of the file. An entry holds a batch's first local sequence number and
     /// its file position.
@@ -28,8 +27,8 @@ package struct Segment: Sendable {
     var holes: [Range<Int>] = []
     /// Whether the segment was rewritten. Its header then contains its length.
     var isRewritten = false
-    /// How many times this process has replaced the segment's file. If `revision` changes while another thread is
-    /// reading the file, the data that the thread has read is invalid.
+    /// How many times this process has replaced the segment's file. Data read on another thread is invalid if this
+    /// value changed during the read.
     var revision = 0
 
     static let markInterval = 64 << 10
@@ -55,7 +54,7 @@ package struct Segment: Sendable {
         positions.advance(record.origin, record.slot, to: record.position)
     }
 
-    /// Where to start reading the file to find the records from this local sequence number onward.
+    /// Returns the file position at which to start searching for the record with this sequence number.
     func start(for sequence: UInt64) -> Int {
         var low = 0
         var high = marks.count

@@ -8,7 +8,7 @@ package struct Segments: Sendable {
     package private(set) var order: [UInt32] = []
     /// The number that the next segment gets.
     package private(set) var nextNumber: UInt32 = 1
-    /// Whether the active segment may end with bytes of a failed append.
+    /// Whether a failed append may have left partial data at the end of the active segment.
     package private(set) var isTailDirty = false
 
     package init() {}

@@ -14,15 +14,14 @@ struct ClockOffsets: Sendable {
         self.own = own
     }
 
-    /// Stores the offset between another node's clock, which reads `clock`, and this node's clock, which reads `wall`.
+    /// Records how far another node's clock differs from ours. `clock` is that node's time, and `wall` is ours.
     mutating func learn(_ clock: WallTime, of node: NodeID, at wall: WallTime) {
         offsets[node] = wall.milliseconds.subtractingWithSaturation(clock.milliseconds)
     }
 
-    /// Converts a time from the clock of the node `origin` to this node's clock.
+    /// Converts a timestamp from the clock of the node `origin` to this node's clock.
     ///
-    /// If that node has not reported its clock, its offset is unknown. The method then uses the known offset that is
-    /// closest to zero.
+    /// If `origin` has not reported its clock, the smallest offset known for any other node is used as an estimate.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

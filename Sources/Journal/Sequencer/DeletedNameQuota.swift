@@ -1,25 +1,26 @@
 import Model
 
-/// Limits how fast each owner can use up topic names. The registry must remember every deleted name forever, so a user
-/// who keeps creating and deleting topics could otherwise fill the memory.
+/// Limits how fast each user can create and delete topics with new names. The registry remembers every deleted name
+/// forever, so without a limit one user could fill the memory.
 ///
-/// The quota applies only after the deleted names have exceeded their memory limit. Each deletion then adds to the
-/// owner's debt, which is paid off as time passes. An owner with a day or more of debt cannot create topics with new
-/// names. Deletions themselves are never refused.
+/// The quota applies once the deleted names exceed their memory limit. Each deletion then adds a fixed amount of time
+/// to the debt of the topic's owner, and the debt shrinks as time passes. A user with a day or more of debt cannot
+/// create topics with new names. Deletions are never refused.
 struct DeletedNameQuota: Sendable {
-    /// The memory that one deleted name uses, in bytes. A purge replaces the name with a short hash.
+    /// The memory in bytes that the name of one deleted topic uses. A purged name is smaller because only its hash is
+    /// kept.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// Sets the allowed rate of deletions. At that rate, one owner needs this many days to add another `limit` bytes of
-    /// purged names.
+    /// The number of days that one user needs to fill `limit` bytes with purged names, when deleting topics at the
+    /// highest allowed rate. That rate is derived from this value.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// The debt that one deletion adds, expressed as the time until it is paid off.
+    /// How much time one deletion adds to the debt of the topic's owner.
     private let cost: Duration
     /// For each owner, the time at which the owner's debt is paid off. A restart clears all debts.
     private var debtEnds: [String: WallTime] = [:]
-    /// When `debtEnds` grows to this size, its paid-off debts are removed.
+    /// The size of `debtEnds` at which expired entries are next removed.
     private var pruningCount = 0
 
     /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.
@@ -28,7 +29,7 @@ struct DeletedNameQuota: Sendable {
         cost = Self.day / max(1, limit / Self.nameBytes.purged / Self.daysToRefill)
     }
 
-    /// Charges the owner if `transition` deletes a topic whose name was never deleted before.
+    /// Counts a deletion against the quota of the topic's owner. Only the first deletion of a name counts.
     mutating func charge(for transition: TopicTransition, in registry: Registry, at time: WallTime) {
         guard transition.after == nil, let topic = transition.before, topic.generation == 1, isFull(registry) else {
             return

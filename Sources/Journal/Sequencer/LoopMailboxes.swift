@@ -4,19 +4,18 @@ import Model
 package struct LoopMailboxes: Sendable {
     /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true: 64 MiB.
     package static let limit = 64 << 20
-    /// The approximate memory of one record in bytes, without its payload.
+    /// The approximate memory that one record uses, in bytes, excluding its payload.
     static let overhead = 512
 
-    /// While a loop's wakeups are suspended, it is still woken if more bytes than this are queued: 128 KiB. That is at
-    /// most 256 records, so the loop can deliver them in one step.
+    /// An event loop is woken when more bytes than this are queued for it, even if its wakeups are suspended. 128 KiB
+    /// holds at most 256 records, few enough to deliver in one step.
     static let suspendedLimit = 128 << 10
 
-    /// A mailbox with fewer topic changes than this never counts as a backlog, even if its loop has many wildcard
-    /// subscriptions.
+    /// The minimum number of queued topic changes that can count as a backlog.
     private static let topicChangeAllowance = 4
-    /// A mailbox has a backlog if its topic changes could cause more subscription updates than this. This many updates
-    /// take about 20 ms. The limit is low because a loop may empty its mailbox several times before it answers a
-    /// request.
+    /// The most subscription updates that the queued topic changes may cause before they count as a backlog. 8,192
+    /// updates take about 20 ms. The limit is low because an event loop may process several such queues before it
+    /// answers a request.
     private static let subscriptionUpdateLimit = 8_192
 
     private var boxes: [Box]
@@ -78,8 +77,8 @@ package struct LoopMailboxes: Sendable {
         return woken
     }
 
-    /// Stops waking a loop for ordinary messages, until the loop next empties its mailbox. Other records still wake it,
-    /// such as changes to topics and messages of system topics.
+    /// Stops waking an event loop for ordinary messages until it next empties its mailbox. It is still woken for other
+    /// records, such as topic changes and messages in system topics.
     package mutating func suspendWakeups(of loop: Int) { boxes[loop].areWakeupsSuspended = true }
 
     private static func canWait(_ record: Record) -> Bool { record.message?.topic.isSystem == false }

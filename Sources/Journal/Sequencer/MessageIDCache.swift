@@ -1,18 +1,18 @@
 import DequeModule
 import Model
 
-/// Remembers the message ids of the duplicate window, to detect repeated publishes. An id is evicted when it is too old
-/// or when the cache is full.
+/// Remembers recent message ids to detect repeated publishes. An id is evicted when it is older than the duplicate
+/// window, or when the cache is full.
 ///
-/// The age of an id is measured from its arrival, by this node's clock, and the oldest ids are evicted first. A message
-/// with a wrong timestamp in the future therefore cannot make other ids expire.
+/// The oldest ids are evicted first. Age is measured from arrival at this node, not from the message's timestamp.
+/// Otherwise one timestamp far in the future could make all other ids expire.
 struct MessageIDCache {
     /// A remembered message. Later messages with the same key are its duplicates.
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// The local sequence number of this node's own copy of the message, or nil if there is none. This node may
-        /// store such a copy when a client publishes through another process and then retries here.
+        /// The local sequence number of a second copy of the message, if this node stored one. That can happen when a
+        /// client publishes on another node and then retries on this one.
         var duplicate: UInt64?
     }
 
@@ -20,7 +20,7 @@ struct MessageIDCache {
     private var messages: [RepeatKey: Known] = [:]
     /// The keys in order of arrival. If a key arrived again later, its older entry is ignored.
     private var order = Deque<(key: RepeatKey, arrival: HybridTime)>()
-    /// The arrival time of the last id that was dropped early because the cache was full; nil for none.
+    /// The arrival time of the last id that was evicted because the cache was full, or nil if that has not happened.
     private var lastEviction: HybridTime?
 
     init(settings: SequencerSettings) {
@@ -52,8 +52,8 @@ struct MessageIDCache {
     /// Whether two timestamps are close enough for their messages to count as duplicates.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// Returns the local sequence number of the repeated publish that this node stored for `key`, or nil if there is
-    /// none. A repeat is stored only if the original was published through another process.
+    /// Returns the local sequence number of the second copy of the message with this key, or nil if this node stored
+    /// none. A retry is stored as a second copy only if another server process accepted the original.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

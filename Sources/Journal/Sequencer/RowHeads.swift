@@ -9,8 +9,8 @@ struct RowHeads: Sendable {
     private(set) var count: Int
     /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
     private let limit: Int
-    /// How many rows each publisher has added above the limit. The counts start at zero after a restart, because the
-    /// log's index does not store who published a row.
+    /// How many rows each publisher has added beyond the row limit. A restart resets the counts, because the index on
+    /// disk does not record who published a row.
     private var reserveUse: [String: Int] = [:]
     /// See ``Sequencer/isShortOfMemory``.
     var isShortOfMemory = false
@@ -25,15 +25,15 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// For a deletion, the row's last value, which the caller read beforehand and put in the draft. Nil if the row
-        /// has changed since that read, and nil for changes other than a deletion.
+        /// The value of the row being deleted, as the caller read it earlier. Nil if the row has changed since then, or
+        /// if this change is not a deletion.
         var formerPayload: [UInt8]?
     }
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter original: the receipt, if the same message was already published through another process. The new
-    ///   version must not replace the version that the original message created.
+    /// - Parameter original: if this publish is a retry, the receipt that another server process issued for the first
+    ///   attempt. A retry must not overwrite the version that the first attempt created.
     func version(
         of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
@@ -42,9 +42,9 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // This write is a duplicate, so it must not have more readers than the original. Users who became readers
-            // later could otherwise see the old value on a node that receives the duplicate first. If a newer version
-            // has replaced the original, the original's readers are unknown, so use an empty list.
+            // A retry must not be readable by more users than the original write. Otherwise a node that receives the
+            // retry first could show the old value to users who were given access later. Copy the original's readers.
+            // If the row has been overwritten since, they are unknown, so allow no readers.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
@@ -67,16 +67,15 @@ struct RowHeads: Sendable {
     private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
 
     private func hasRoom(for version: RowVersion, key: String, after known: RowHead?, _ draft: Draft) -> Bool {
-        // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
-        // Without this exception, one user could fill other tables up to the row limit, and then no consumer's session
-        // could be stored.
+        // Exempt `$consumers`, the table of durable consumers, which has its own limit. Otherwise one user could use up
+        // the row limit with other tables and prevent all consumers from storing their sessions.
         if draft.topic == .consumers { return true }
         let weight = RowSize.weight(key: key, readers: version.readers, former: version.former)
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // Always allow restricting a public row to a few readers, even though storing their names can make it count as
-        // one more row.
+        // Always allow a public row to be made private, even if its new list of readers counts as one extra row toward
+        // the limit.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
@@ -100,8 +99,7 @@ struct RowHeads: Sendable {
         reserveUse[publisher] = used > 0 ? used : nil
     }
 
-    /// Adds a version of a row. Returns whether it is now the newest version, and the users who could read the previous
-    /// version.
+    /// Adds a version of a row. Returns whether the added version is the newest, and who could read the previous one.
     mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {

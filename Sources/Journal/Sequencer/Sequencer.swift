@@ -22,10 +22,11 @@ package struct Sequencer: Sendable {
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
     private var deletedNames: DeletedNameQuota?
-    /// For each existing topic, the stamp of the last settings change that `restateSettings` has copied into this
-    /// process's journal.
+    /// For each topic, identifies the last settings change that `restateSettings` copied, so that no change is copied
+    /// twice.
     private var restated: [TopicName: Stamp] = [:]
-    /// The topics to which this node's clients cannot add messages. The records of peers are still accepted.
+    /// The topics that refuse publishes from this node's clients because the log's index is short of memory. Records
+    /// from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
@@ -68,21 +69,21 @@ package struct Sequencer: Sendable {
     /// hold.
     package var recentWindow: Duration { recent.window(at: clock.last) }
 
-    /// The last offset of each partition in a topic's current generation; empty for an unknown topic.
+    /// Returns the last offset of each of the topic's partitions. The result is empty for an unknown topic.
     package func heads(of name: TopicName) -> Cursor {
         guard let topic = registry.topic(name) else { return Cursor() }
         return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
     }
 
-    /// The last offset of a memory topic's partition; nil if the topic is not a memory topic, or if the partition
-    /// belongs to a different generation of the topic.
+    /// Returns the last offset of a partition in an in-memory topic. Returns nil for other kinds of topic, and for
+    /// partitions of another topic that had the same name.
     package func highWatermark(of name: TopicName, _ partition: Partition) -> UInt64? {
         guard let topic = registry.topic(name), topic.durability == .memory, topic.generation == partition.generation
         else { return nil }
         return heads[TopicGeneration(name: name, generation: topic.generation)]?[partition] ?? 0
     }
 
-    /// Stores the offset between another node's clock, which reads `clock`, and this node's clock, which reads `wall`.
+    /// Records how far another node's clock differs from ours. `clock` is that node's time, and `wall` is ours.
     package mutating func learn(_ clock: WallTime, of node: NodeID, at wall: WallTime) {
         clockOffsets.learn(clock, of: node, at: wall)
     }
@@ -105,7 +106,7 @@ package struct Sequencer: Sendable {
         }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
-        // A message id counts only within one generation of the topic. Deleting the topic frees the id for reuse.
+        // If the topic was deleted and created again, ignore the message ids that were used in the old topic.
         let known = key.flatMap { find($0, draft, at: time) }
             .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
@@ -125,8 +126,8 @@ package struct Sequencer: Sendable {
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         } else if case .changed(_?)? = draft.row?.readers {
-            // The draft is a row with restricted readers, but a concurrent creation has turned the table into a stream.
-            // A stream would show the row to everybody.
+            // The publisher meant to write a private table row, but someone concurrently created a stream with the same
+            // name. Refuse the write, because a stream cannot restrict who reads a message.
             return .failure(.topicChanged)
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
@@ -152,8 +153,8 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Calls `restateSettings` for each topic whose settings decide who may read `entry`. These are the topic itself
-    /// and, for a dead-letter topic, its source topic.
+    /// Calls `restateSettings` for the topic. For a dead-letter topic, also calls it for the source topic, whose
+    /// settings decide who may read the dead letters.
     private mutating func restateReadPermissions(
         of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]
     ) {
@@ -163,16 +164,17 @@ package struct Sequencer: Sendable {
         }
     }
 
-    /// Copies the last change of a topic's settings into this process's own journal, if another process made that
-    /// change. Each change is copied only once.
+    /// Writes a copy of the topic's last settings change, if that change came from another process. Each change is
+    /// copied only once.
     ///
-    /// Without the copy, a message could reach a peer before the change that made its topic private. The reason is that
-    /// a peer waits only for the earlier registry records of the message's own writer (`Record.seen`).
+    /// Suppose that node A makes a topic private and node B then publishes to it. Node C could receive B's message
+    /// before A's change, and deliver it to everybody. The copy prevents this, because C always applies B's earlier
+    /// topic changes before B's messages (see `Record.seen`).
     ///
-    /// The copy has a later time than the change, but a revision that is one lower. So the copy wins against the older
-    /// settings, and loses against the change itself.
+    /// The copy's revision is one lower than the original's, so it never overrides the original. It still overrides the
+    /// older settings, because its timestamp is later.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // A change with revision 0 is itself a copy, and there is no lower revision.
+        // Skip a change with revision 0. It is already a copy, and a further copy would need a negative revision.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -190,9 +192,9 @@ package struct Sequencer: Sendable {
         // A duplicate can have a very different timestamp if one node's clock is wrong. So also search by arrival time.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original message has a timestamp in the future. A stored duplicate would inherit that timestamp, and
-            // after a restart this node's clock would jump forward to it. So if the draft must be stored even as a
-            // duplicate (`needsOwnRecord`), treat it as a new message instead.
+            // The original's timestamp is in the future. If this node stored the retry as a duplicate, the retry would
+            // inherit that timestamp, and the node's clock would jump to it after a restart. To avoid that, treat a
+            // retry that must be stored as a new message.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -201,9 +203,8 @@ package struct Sequencer: Sendable {
 
     /// Chooses the timestamp for a duplicate that this node must store.
     ///
-    /// Nodes recognize two messages as duplicates only if their timestamps are close. So the duplicate gets the current
-    /// time only if that time is close to the original's timestamp. Otherwise it gets the original's timestamp plus one
-    /// tick.
+    /// The timestamp must be close to the original's, or other nodes would not recognize the duplicate. Uses the
+    /// current time if it is close enough, and otherwise the original's timestamp plus one tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
@@ -230,8 +231,8 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // If the source topic was deleted and created again, repeat that deletion. A peer that missed the deletion
-            // would let the readers of the old source topic see the new dead letters.
+            // The source topic replaced an older topic of the same name, so write that topic's deletion again. A peer
+            // that missed the deletion would show the new dead letters to the old topic's readers.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -245,9 +246,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If an earlier topic had this name, repeat its deletion. A peer that missed the deletion would confirm the
-        // creation, but would keep publishing to the old topic and its readers. Write the deletion after the creation,
-        // so that the peer never sees the name as unused.
+        // If an earlier topic had this name, write its deletion again. A peer that missed the deletion would otherwise
+        // keep publishing to the old topic, even after confirming the new one. The deletion goes after the creation so
+        // that the peer never sees the name as unused.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -271,8 +272,8 @@ package struct Sequencer: Sendable {
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
-        // A change that removes rights gets a much higher revision. Otherwise it could lose against a concurrent change
-        // of the retention, which carries the old permission mask and would bring the rights back.
+        // Give a change that removes rights a much higher revision, so that it wins conflicts. Every change carries all
+        // the settings, so a concurrent change of retention could otherwise restore the old rights.
         let removesRights = !settings.permission.covers(topic.settings.permission)
         let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
@@ -293,9 +294,8 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        // Use the stored spelling of the name. After a purge, the registry knows deleted topics only by a hash of the
-        // name (the fingerprint). An equivalent Unicode spelling has a different hash, so the registry would not find
-        // the deletion again.
+        // Use the name as the registry stores it, not the caller's equivalent Unicode spelling. After a purge, deleted
+        // topics are looked up by a hash of the name, and the two spellings have different hashes.
         return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 
@@ -342,8 +342,8 @@ package struct Sequencer: Sendable {
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences a purge record, which makes every node permanently forget the names of deleted topics. This also
-    /// applies to topics that are deleted later. Does nothing if purging is already on.
+    /// Writes a purge record, which makes every node permanently forget the names of all deleted topics, now and in the
+    /// future. Does nothing if purging is already on.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -397,10 +397,10 @@ package struct Sequencer: Sendable {
 
     // MARK: Peers' records
 
-    /// Sequences a peer's record if it is the next one in its journal.
+    /// Accepts a peer's record if it is the next one in its journal, and gives it a local sequence number.
     ///
-    /// The system records in a peer's registry snapshot are an exception, because they have no journal position. They
-    /// are merged into the registry, and their time and origin decide which change wins.
+    /// Records from a snapshot of the peer's registry have no journal position and can arrive in any order. They are
+    /// merged into the registry, and conflicts are decided by timestamp and writer.
     ///
     /// - Parameter isSyncDeferred: true if no publisher is waiting for the record to be synced.
     package mutating func admit(
@@ -410,9 +410,8 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen the record before. But if its copy on disk was damaged at startup, the record is
-            // missing from `rows`, and a peer may now be resending it as a repair. So if it is a table row, merge it
-            // again: the row's next version must be based on it.
+            // This node has seen the record before, but `rows` may lack it if the copy on disk was damaged at startup.
+            // Merge it again in case the peer is sending it as a repair, so that later writes to the row build on it.
             _ = mergeRow(record)
             return .known
         }
@@ -423,8 +422,8 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Skips a range of journal positions whose records no longer exist on any node. Returns false if there is a gap
-    /// between the last known position and the start of the range.
+    /// Skips a range of records that no longer exist on any node. Returns false if this node is still missing records
+    /// before that range.
     package mutating func skip(_ run: Model.AbsentRange) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
@@ -533,8 +532,8 @@ package struct Sequencer: Sendable {
         case shown
         /// The message has expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// The same message was published twice, and this one arrived second but has the earlier timestamp. Subscribers
-        /// skip it; queue groups receive it.
+        /// The message is a duplicate, but its timestamp is earlier than that of the copy that arrived first. Only
+        /// queue groups receive it.
         case earlierCopy
     }
 
@@ -547,8 +546,7 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // A duplicate that belongs to an older generation of the topic (before the topic was deleted and created
-            // again) is always hidden, whatever its timestamp.
+            // Always hide the duplicate if it was published to an earlier, deleted topic with the same name.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -582,8 +580,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// Converts the receipt of an original message to the receipt of its duplicate. `sequence` is the local sequence
-    /// number of the record that must reach the requested ack level before the publisher gets its acknowledgement.
+    /// Returns the receipt for a duplicate of this message. `sequence` identifies the local record that the publisher's
+    /// acknowledgement must wait for.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

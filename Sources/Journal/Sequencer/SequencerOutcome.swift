@@ -20,7 +20,7 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case shortOfMemory
     /// The log's index has no memory for another message of this topic.
     case indexFull
-    /// The owner has deleted so many topics that it may not use a new name at present.
+    /// The user has deleted too many topics, and must wait before creating a topic with a new name.
     case tooManyDeletions
 }
 

@@ -11,7 +11,7 @@ package struct SequencerStart: Sendable {
     package var registry: Registry
     /// The last offset of every partition, by topic and generation.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
-    /// The latest timestamp of any record that this node has written, in this run or before a restart.
+    /// The timestamp of the newest record that this node has ever written, even before a restart.
     package var time: HybridTime
     /// The messages that have an id and are within the duplicate window, oldest first.
     package var recent: [RecentMessage]
@@ -32,15 +32,12 @@ package struct SequencerStart: Sendable {
         }
     }
 
-    /// The estimated arrival time of each message in `recent`.
+    /// Estimates when each message in `recent` arrived, based on its timestamp.
     ///
-    /// The estimate is the message's timestamp, with two corrections:
+    /// No estimate is earlier than the start of this process. A timestamp may come from a peer with a slow clock, which
+    /// would otherwise make the message's id expire too early.
     ///
-    /// - A timestamp from before this process started is raised to the start time, so that the id does not expire too
-    ///   early. The timestamp may come from a peer's clock, so the message's real age is unknown until the peers report
-    ///   their clocks.
-    /// - No estimate may be later than that of the next message, so it is lowered if necessary. This corrects
-    ///   timestamps that are wrongly in the future.
+    /// No estimate is later than the next message's estimate. This corrects timestamps that are wrongly in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -87,8 +84,8 @@ package struct SequencerSettings: Sendable {
     /// add up to 5% of the limit, and all users together up to 25%. With the default of 1,000,000 rows, that is 250,000
     /// extra rows in total, and 50,000 per user.
     package var rows = 1_000_000
-    /// The memory for the names of deleted topics, in bytes; nil means no limit. When it is full, owners who delete
-    /// many topics cannot create topics with new names for a while.
+    /// The memory limit for the names of deleted topics, in bytes; nil means no limit. Above the limit, users who
+    /// delete many topics must wait before they create topics with new names.
     package var deletedNameBytes: Int?
 
     package init() {}

@@ -1,11 +1,11 @@
 import Model
 
 extension Log {
-    /// Enables repairs. Returns the damaged parts that recovery found, and the journal positions of the records that
-    /// may have been in those parts.
+    /// Enables the repair of damaged records from copies on peers. Returns the damage found when the log was opened,
+    /// and the positions of the records to request.
     ///
-    /// From now on, a read waits if it needs a record that may still be repaired. The log does not report such a record
-    /// to peers as permanently missing.
+    /// From now on, a read that needs a damaged record waits for the repair. Until the repair ends, the log does not
+    /// tell peers that the record is lost.
     package mutating func enableRepairs() throws(StorageError) -> FoundDamage {
         repairs.isEnabled = true
         var found = FoundDamage()
@@ -42,8 +42,7 @@ extension Log {
         if segments.contains(number) { repairs.suspects.insert(number) }
     }
 
-    /// Reads a whole segment to find its damaged parts. Also determines which records, by journal position, may have
-    /// been in those parts.
+    /// Reads a whole segment to find its damaged byte ranges, and works out which records they may have held.
     private mutating func examine(_ number: UInt32, into found: inout FoundDamage) throws(StorageError) {
         let segment = segments[number]
         var parts: [Repairs.Part] = []
@@ -80,8 +79,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets `before` to `sequence` in the damaged parts that have no upper bound yet. `sequence` is the local sequence
-    /// number of the first readable record after these parts, so their lost records had lower numbers.
+    /// Sets `before` in each damaged part where it is still unset. `sequence` is the sequence number of the first
+    /// readable record after these parts.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -113,8 +112,8 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Marks a segment's messages as damaged if they lie in one of `parts`, and clears the mark on all its other
-    /// messages.
+    /// Updates the `damaged` flag of every message in a segment. The flag is set if the message lies in one of `parts`,
+    /// and cleared otherwise.
     private mutating func markEntries(of number: UInt32, _ parts: [Repairs.Part]) {
         for key in Array(topics.keys) {
             let (damaged, whole) = topics[key]!.markDamaged(inSegment: number, parts.map(\.range))
@@ -153,8 +152,8 @@ extension Log {
     }
 }
 
-/// Tracks the last position read in each journal while a segment is examined. A jump in the positions shows which
-/// records may have been in a damaged part.
+/// Detects lost records while a segment is read. Each journal numbers its records consecutively, so a jump in the
+/// numbers after a damaged byte range shows which records that range may have held.
 private struct JournalPositions {
     private struct Journal: Hashable {
         let origin: Origin
@@ -162,8 +161,8 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// For each journal, the last position read and the number of damaged byte ranges found up to that point. A journal
-    /// is the sequence of records that one node process wrote for one group of topics.
+    /// For each journal, the position of the last record read, and how many damaged byte ranges came before that
+    /// record.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRange] = []
 

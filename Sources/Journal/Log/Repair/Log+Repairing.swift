@@ -8,8 +8,8 @@ package struct RepairSummary: Sendable, Equatable {
 }
 
 extension Log {
-    /// Buffers records that a peer sent for a repair. They are written to their segment once peers have answered all
-    /// requests for that segment.
+    /// Buffers records that a peer sent to repair a damaged segment. They are written once peers have answered every
+    /// request for that segment.
     package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
@@ -17,8 +17,8 @@ extension Log {
         }
     }
 
-    /// Handles records that peers sent for a repair but that could not be placed in segment `number`. If a later
-    /// damaged segment may have contained a record, the record is buffered for that segment. Otherwise it is dropped.
+    /// Buffers each record for the next damaged segment that may have held it, searching after segment `number`. Drops
+    /// the record if there is no such segment.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
@@ -45,7 +45,7 @@ extension Log {
         return entry.flags.contains(.damaged) ? entry : nil
     }
 
-    /// Stores the peers' answer for a range of journal positions that this node asked for.
+    /// Stores the outcome of asking peers for a range of lost records.
     package mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
         for number in Array(repairs.damaged.keys) { repairs.damaged[number]?.resolve(run, outcome) }
         repairs.version += 1
@@ -65,12 +65,12 @@ extension Log {
             return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .requested }
         }
         guard let number = ready else { return nil }
-        // Wake the waiting reads. They now find either the repaired records or a permanent gap.
+        // Wake the reads that wait for this repair. Each will find that its records are either restored or lost.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // The repair changes this segment's length, but the next segment's header still stores the old length. Recovery
-        // could mistake this mismatch for an unfinished write. To prevent that, first write a checkpoint, which records
-        // that the next segment is synced.
+        // Each segment's header stores the length of the previous segment. The repair changes that length, and after a
+        // restart the mismatch could look like an unfinished write. A checkpoint prevents this by recording that the
+        // next segment is synced.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -138,9 +138,9 @@ extension Log {
             .map(\.element)
     }
 
-    /// Assigns local sequence numbers to the records that peers sent for the repair. A record gets its original number
-    /// if the index still has that number. Otherwise it gets an unused number from a damaged part where it may have
-    /// been stored. For example, a damaged part between the readable records 10 and 14 offers the numbers 11 to 13.
+    /// Assigns sequence numbers in this log to the records recovered from peers. A record gets its original number if
+    /// the index still has it. Otherwise it gets one of the numbers lost to the damage. For example, damage between the
+    /// readable records 10 and 14 leaves 11 to 13 free.
     ///
     /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
     private func arrange(
@@ -171,9 +171,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // This damaged part may not have enough unused sequence numbers for all records that could go into it. A
-            // record that a later part could also take can wait. So sort the records by the last part that could take
-            // them, and give out the numbers in that order.
+            // There may be more records than free sequence numbers in this damaged part. Give priority to the records
+            // that cannot go into a later part.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -197,8 +196,8 @@ extension Log {
         )
     }
 
-    /// Returns the last place where the record may have been stored. Searches the damaged byte ranges in the segments
-    /// after `limit.segment`, and returns `limit` if none of them could have held the record.
+    /// Returns the last damaged byte range in the log that may have held the record. Returns `limit` if no segment
+    /// after `limit.segment` has such a range.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -283,8 +282,8 @@ extension Log {
     }
 }
 
-/// The last place in the log where a recovered record may have been stored: a segment, and the index of a damaged byte
-/// range in that segment.
+/// Identifies the last damaged byte range that may have held a recovered record, by segment and by index within that
+/// segment.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

@@ -40,8 +40,7 @@ struct Repairs: Sendable {
         var before: UInt64
     }
 
-    /// A range of records that may have been lost to damage. The records belong to one journal (the records of one
-    /// process for one group of topics).
+    /// A range of consecutive records from one journal that may have been lost to damage.
     struct MissingRange: Sendable {
         let run: AbsentRange
         /// The damaged byte ranges that may have contained these records, as indices into the segment's
@@ -63,7 +62,7 @@ struct Repairs: Sendable {
     var damaged: [UInt32: Damage] = [:]
     /// The segments that must be examined because a read found damage in them.
     var suspects: Set<UInt32> = []
-    /// Whether the log's owner asks peers for copies of damaged records. If false, damaged records are treated as lost.
+    /// Whether damaged records are repaired from copies on peers. If false, they are treated as lost.
     var isEnabled = false
     /// A counter that increases whenever waiting reads should be tried again.
     var version: UInt64 = 0
@@ -76,11 +75,11 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .requested } })
     }
 
-    /// Checks whether a pending repair may still restore a record at the journal positions `from...to`. While that is
-    /// possible, the log must not tell peers that these records are permanently missing.
+    /// Checks whether a pending repair may still restore a record at the positions `from...to`. If so, the log must not
+    /// yet tell peers that these records are lost.
     ///
-    /// - Returns: the lowest local sequence number that a restored record could get; nil if no repair is pending for
-    ///   these positions.
+    /// - Returns: the lowest sequence number that a restored record could get in this log, or nil if no repair is
+    ///   pending for these positions.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in

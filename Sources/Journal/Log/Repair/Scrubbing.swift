@@ -1,10 +1,10 @@
 import Model
 
-/// The progress of the scrub, which checks the closed segments from the oldest to the newest.
+/// The progress of the background check for damage, which reads the closed segments from oldest to newest.
 struct Scrubbing: Sendable {
     /// The segment being checked; nil between two passes over the closed segments.
     var segment: UInt32?
-    /// The file position at which the next step starts.
+    /// The file position at which the check for damage continues.
     var position = 0
     var length = 0
 }
@@ -21,16 +21,16 @@ extension Log {
     /// Roughly how many bytes one step checks. If a batch is larger than this, the step still checks the whole batch.
     package static let scrubStep = 512 << 10
 
-    /// Verifies the checksums of the next part of the closed segments. Reads from the disk, not from the page cache.
+    /// Verifies the checksums in the next chunk of the closed segments. Reads from the disk, not from the page cache.
     ///
-    /// If a segment is damaged, this method only marks it. Call ``examineSuspects()`` to examine the marked segments.
+    /// A damaged segment is only marked. Call ``examineSuspects()`` to find out which records it lost.
     package mutating func scrub() throws(StorageError) -> ScrubStep {
         guard let ticket = nextScrubTicket() else { return ScrubStep(isEndOfPass: true) }
         return completeScrub(try ticket.perform(on: storage))
     }
 
-    /// Like ``scrub()``, but does not read from the disk. Instead, it returns a ticket that describes the read, and the
-    /// caller performs that read. Returns nil if this pass has checked all closed segments.
+    /// Like ``scrub()``, but returns the next disk read for the caller to perform. Returns nil once this pass has
+    /// checked all closed segments.
     package mutating func nextScrubTicket() -> ScrubTicket? {
         guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
         return scrubbing.segment.map {
@@ -38,8 +38,8 @@ extension Log {
         }
     }
 
-    /// Completes one step of the scrub (the background check of the segments). If `outcome` shows new damage, marks the
-    /// segment for examination. Then advances to the next step.
+    /// Applies the result of one step of the background check for damage, and advances to the next step. A segment with
+    /// new damage is marked for examination.
     package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
         guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
             scrubbing.position = 0
@@ -66,7 +66,8 @@ extension Log {
     }
 }
 
-/// The part of a segment that the scrub checks next. It can be read on any thread, even while the log is in use.
+/// Describes the next chunk of a segment to check for damage. The check can run on any thread, even while the log is in
+/// use.
 package struct ScrubTicket: Sendable {
     let segment: Segment
     let position: Int

@@ -12,8 +12,8 @@ struct SegmentDraft {
         let size: Int
     }
 
-    /// The bytes that are written in place of records that are still missing. They are not a valid batch or frame, so
-    /// every reader of the segment sees damage here.
+    /// Filler that is written in place of records that are still missing. It is deliberately invalid, so that readers
+    /// of the segment detect damage there.
     private static let void = [UInt8](repeating: 0, count: 16)
 
     private(set) var segment: Segment

@@ -2,13 +2,13 @@ import Model
 
 /// The result of one disk read from a segment: the bytes, and the batches and frames found in them.
 struct SegmentStep {
-    /// The bytes that were read. The record ranges in ``found`` are ranges of this array.
+    /// The bytes that were read. The byte ranges of the records in ``found`` index into this array.
     let bytes: [UInt8]
-    /// The batch headers, frames and damaged ranges, in file order. A batch that is merely cut off by the end of this
-    /// read does not count as damage.
+    /// The batch headers, frames and damaged ranges that were read, in file order. A batch that extends past the end of
+    /// the read does not count as damage.
     private(set) var found: [SegmentWalk.Found] = []
-    /// Where the next step must start and how many bytes it must read. After the last step, `next` equals the segment's
-    /// size.
+    /// The file position and length of the next read. `next` equals the segment's size once the whole segment has been
+    /// read.
     private(set) var next: Int
     private(set) var length = RecordReader.windowSize
 
@@ -33,8 +33,8 @@ struct SegmentStep {
         bytes.withUnsafeBytes { window in
             while let each = walk.next(in: window) {
                 if case .damage(let range) = each, range.upperBound == end, end < segment.size, bytes.count == count {
-                    // A batch header that is cut off by the end of this read looks like damage. So the next step reads
-                    // those bytes again.
+                    // What looks like damage may be a batch header that extends past the end of this read. Read the
+                    // last bytes again in the next step.
                     next = max(range.lowerBound, end - SegmentFormat.batchHeaderSize + 1)
                     if next > range.lowerBound { found.append(.damage(range.lowerBound..<next)) }
                 } else {
