@@ -16,8 +16,8 @@ package protocol ReplicaLedger: AnyObject {
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
 
-    /// Raises this node's last offset in each memory topic partition to the high watermark that a peer has reported.
-    /// Messages up to the watermark that have not arrived count as lost.
+    /// Raises this node's latest offset in each memory topic partition to the value that a peer has reported. Messages
+    /// up to that offset count as lost if they have not arrived.
     func raise(_ highWatermarks: [HighWatermark])
 
     /// The time on this node's clock.
@@ -26,8 +26,7 @@ package protocol ReplicaLedger: AnyObject {
     /// Reports the current time on a peer's clock.
     func learn(_ clock: WallTime, of peer: NodeID)
 
-    /// The last position that this node has accepted in every journal, including positions that are not synced yet. A
-    /// journal holds the records that one process wrote for one group of topics.
+    /// How far this node has accepted each writer's records, including records that are not synced to disk yet.
     var vector: VersionVector { get }
 
     /// The current registry: the replicated metadata of the cluster.
@@ -36,8 +35,8 @@ package protocol ReplicaLedger: AnyObject {
     /// The registry's entry for one topic name; nil if no topic has had this name.
     func topicEntry(_ name: TopicName) -> TopicEntry?
 
-    /// The last accepted offset of a partition in a memory topic. Returns nil if this node does not know the topic, or
-    /// knows only a different generation of it. A topic gets a new generation each time it is created.
+    /// The last accepted offset in a partition of a memory topic; nil if the topic is unknown. A topic that was deleted
+    /// and created again counts as a different topic.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.
@@ -45,7 +44,7 @@ package protocol ReplicaLedger: AnyObject {
 }
 
 extension ReplicaLedger {
-    /// The default for ledgers that do not share their registry with other threads.
+    /// Looks up the topic in `registry`. This default is for types that do not share their registry with other threads.
     package func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
 
     /// Passes records from peers to the sequencer. The records are then synced without delay.

@@ -33,10 +33,10 @@ extension Replication {
 
     /// Processes the items of a frame in order.
     ///
-    /// - Returns: what this node must sync before the frame counts as durable.
-    ///   - `sequence`: the last local sequence number after the frame's records were added, or 0 if it has no records.
-    ///   - `early`: the last refused position in each of the peer's journals. A record is refused if earlier records
-    ///     are missing. The frame is not durable until the refused records have arrived again and are synced.
+    /// - Returns: what this node must sync before it can acknowledge the frame as durable.
+    ///   - `sequence`: the last local sequence number after the frame's records were added; 0 if it has no records.
+    ///   - `early`: the records that were refused because earlier ones are missing, and that the peer must resend. It
+    ///     holds the last refused position for each hash bucket of topics.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -68,13 +68,13 @@ extension Replication {
         return (sequence, early)
     }
 
-    /// Notes that pulls and fetches have made progress when records arrive. Also handles the records that were refused.
+    /// Follows up on received records. An accepted record counts as progress for the request that asked for it.
     ///
-    /// A record is refused if earlier records are missing. If the sending peer wrote the refused record, this node
-    /// tells the peer how far it has synced, and the peer resends its records from there.
+    /// A record is refused if earlier records are missing. If the sending peer wrote it, this node asks the peer to
+    /// resend everything after the last synced record.
     ///
-    /// - Returns: the last refused position in each slot (hash bucket of topics). Only records that the peer's current
-    ///   process wrote are considered.
+    /// - Returns: for each hash bucket of topics, the position of the last refused record from the peer's current
+    ///   process.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -156,8 +156,8 @@ extension Replication {
         case .lost(let memoryPartition, let offsets): gaps.lost(memoryPartition, offsets, of: peer, in: &turn)
         case .fetched(let memoryPartition):
             if gaps.fetched(memoryPartition, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
-        // Ignore presence updates from a peer that is already considered dead. A peer's clients are removed when the
-        // peer is declared dead, so clients that were added afterwards would appear present forever.
+        // Ignore presence updates from a peer that was declared dead. Its clients were removed at that moment, and
+        // nothing would remove any that are added now.
         case .presence(let base, let changes):
             guard living.contains(peer) else { return }
             let shifts = presence.merge(changes, base: base, from: peer, topics: turn.ledger.topicEntry)
@@ -197,13 +197,13 @@ extension Replication {
         fetchNext(from: lanes[index].peer, in: &turn)
     }
 
-    /// Processes the high watermarks that a peer sends when it confirms this node's subscribed filters.
+    /// Processes the latest topic offsets that a peer sends when it confirms this node's subscription filters.
     ///
-    /// This node may lack messages below a watermark. There are two cases:
+    /// If this node lacks messages up to such an offset, there are two cases:
     ///
-    /// - The peer was already forwarding the topic. The missing messages are a gap, and this node requests them.
-    /// - The peer has only now started to forward the topic. The messages are older than the first subscription on this
-    ///   node, so they are not needed.
+    /// - The peer was already forwarding the topic. The messages were lost, and this node requests them.
+    /// - The peer has just started to forward the topic. The messages predate this node's subscription and are not
+    ///   needed.
     private mutating func applyHighWatermarks(
         _ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn
     ) {

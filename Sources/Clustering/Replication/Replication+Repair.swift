@@ -1,18 +1,16 @@
 import Model
 
-// Requests missing records from peers, in cases where the records would not arrive without a request.
+// Requests missing records that no peer is going to push to this node.
 extension Replication {
-    /// A hash of this node's synced positions. It covers only the processes that are not pushing their records to this
-    /// node, such as processes that have ended. If two nodes have different hashes, they exchange their positions to
-    /// find out which records to request.
+    /// A hash of how far this node has synced the records of exited or unreachable processes. Peers compare their
+    /// hashes. If they differ, the peers exchange the full positions to find out who is missing which records.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether the process `origin` pushes its records to this node, so that this node need not request them. True if
-    /// `origin` is the current process of a reachable peer that has sent something recently. Also true for this node's
-    /// own process.
+    /// Whether the records that the process `origin` writes reach this node without a request. This holds for this
+    /// process itself, and for the current process of a reachable peer that has sent something recently.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -20,8 +18,8 @@ extension Replication {
         return lane.epoch == origin.epoch && lane.isReachable && now - lane.lastHeard < settings.stallInterval
     }
 
-    /// Pulls all records that a reachable peer has and this node lacks. The records of one origin (the process that
-    /// wrote them) are pulled from one peer at a time.
+    /// Requests the records that a reachable peer has and this node lacks. For each writer of records, only one peer is
+    /// asked at a time.
     mutating func pullRecords(in turn: inout ReplicationTurn) {
         var held: VersionVector?
         // Start with a different peer each time. Otherwise, a peer that sends nothing could get every pull, and the
@@ -57,7 +55,7 @@ extension Replication {
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(
-            // If this node is configured to join a cluster but has met no peer yet, pass nil: the holders are unknown.
+            // A node that must join a cluster but has met no peer yet does not know whom to ask, so pass nil.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
             timeout: settings.repairReportDelay, at: turn.now)
@@ -76,20 +74,19 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // Recovered metadata records must also reach the registry (the cluster metadata in memory). But the sequencer
-        // would ignore them, because it has seen their positions before. So set their positions to 0. The sequencer
-        // then merges them like the records of a snapshot.
+        // Recovered metadata records must also update the metadata in memory. The sequencer would drop them as
+        // duplicates, so set their positions to 0. That marks them as snapshot records, which it always merges.
         let registryChanges = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
-        // Also pass recovered table rows to the sequencer, so that the next write to a row builds on the row's newest
-        // version. Rows keep their positions, because the sequencer merges a row even if it has seen it before.
+        // Also pass recovered table rows to the sequencer, so that later writes build on each row's newest version.
+        // Their positions need no reset, because the sequencer merges duplicate rows too.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }
 
-    /// All other nodes that may have records: the cluster members, and the nodes that wrote any known record. The
-    /// member list alone is not enough, because the list is stored in the damaged log and may be incomplete.
+    /// All other nodes that may have records: the cluster members, plus every node that wrote a known record. The
+    /// member list alone may be incomplete, because it is stored in the damaged log.
     private func possibleHolders(_ ledger: any ReplicaLedger) -> [NodeID] {
         let registry = ledger.registry
         var holders = Set(registry.members.keys).union(ledger.vector.entries.map(\.origin.node))

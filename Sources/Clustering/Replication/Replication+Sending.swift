@@ -36,8 +36,8 @@ extension Replication {
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))
         if isIdle {
-            // The peer acknowledges only numbered frames. So on an idle connection, send the heartbeat in a numbered
-            // frame, to check that frames still reach the peer.
+            // On an idle connection, use the heartbeat to check that frames still reach the peer. Send it in a numbered
+            // frame, because only those are acknowledged.
             lanes[index].append(pulse)
         } else if isPulseDue {
             sendUnsequenced([pulse], on: index, in: &turn)
@@ -69,8 +69,8 @@ extension Replication {
         read(for: index, in: &turn)
     }
 
-    /// Adds this node's pending announcements, such as presence changes, to the items that will be sent to a peer.
-    /// Presence changes wait if there is no room for more items.
+    /// Queues this node's pending announcements, such as presence changes, for a peer. If the queue is full, presence
+    /// changes are left for later.
     private mutating func addAnnouncements(to index: LaneIndex) {
         if lanes[index].acceptsItems(settings) {
             let changes = lanes[index].told.drainPresenceChanges(presence, in: lanes[index].version)
@@ -128,11 +128,11 @@ extension Replication {
 
     // MARK: Peer messages
 
-    /// Sends a peer message: a message from an event loop of this node to an event loop of a peer.
+    /// Sends a message from an event loop of this node to an event loop of a peer.
     ///
-    /// Peer messages arrive in order and exactly once, as long as both processes are running and consider each other
-    /// alive. If a message cannot be queued, it goes back to the sending loop with `peerMessageReturned`. If the peer
-    /// becomes unreachable later, the message's ``ReturnPolicy`` decides whether the message goes back.
+    /// Messages arrive in order and exactly once, as long as both processes are running and consider each other alive.
+    /// A message that cannot be queued is returned to the sending loop in a `peerMessageReturned` effect. If the peer
+    /// becomes unreachable later, the message's ``ReturnPolicy`` decides whether it is returned.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,

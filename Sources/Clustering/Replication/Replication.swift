@@ -34,8 +34,7 @@ package struct Replication {
     package internal(set) var counters = ReplicationCounters()
 
     /// - Parameters:
-    ///   - vector: the last position of every journal (the records of one process for one group of topics) in the log
-    ///     at startup. All of them are synced.
+    ///   - vector: how far the log holds each writer's records at startup. All of these records are synced.
     ///   - sequence: the last local sequence number in the log at startup.
     package init(settings: ReplicationSettings, own: Origin, vector: VersionVector, sequence: UInt64, members: Int) {
         self.settings = settings
@@ -200,9 +199,10 @@ package struct Replication {
         }
     }
 
-    /// Whether this node is still waiting for the lane (the replication connection) to a living peer to start. That
-    /// peer's clients may need this node's announcements, so no announcement counts as confirmed during the wait. The
-    /// wait ends when the lane starts or is reported as down.
+    /// Whether this node is still waiting for a replication connection to a living peer to open. The wait ends when the
+    /// connection opens or is reported as down.
+    ///
+    /// Until then, no announcement counts as confirmed, because that peer cannot have received it.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -221,8 +221,8 @@ package struct Replication {
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
-        // Often only a short task is due: a delayed acknowledgement, or the next step of a scan for a peer's wildcards.
-        // In that case, skip the periodic tasks.
+        // Skip the periodic tasks if they are not due yet. This call was then only for a delayed acknowledgement, or
+        // for the next step of a topic scan.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
@@ -230,9 +230,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // The digest covers only synced records. While the disk is stalled, this node may also hold unsynced records
-        // from processes that have ended. A peer with the same digest would then wrongly conclude that it has every
-        // record that this node has. So during a stall, send an inverted digest, which does not match.
+        // While the disk is stalled, invert the hash (`digest`) so that it matches no peer's. The hash leaves out
+        // unsynced records. A peer with a matching hash would wrongly conclude that it has all the records that this
+        // node has.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -279,8 +279,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the epoch of its newest process that has ended. A process is considered only if this node has
-    /// synced some of its records.
+    /// For each node, the epoch that identifies its most recently exited process. Processes from which this node has no
+    /// synced records are ignored.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -337,7 +337,7 @@ package struct Replication {
     /// Whether there is a lane (a replication connection) to any peer.
     package var hasLanes: Bool { !lanes.isEmpty }
 
-    /// The last synced position of every journal (the records of one process for one group of topics).
+    /// How far this node has synced each writer's records to disk.
     package var durableVector: VersionVector { syncedRecords.vector }
 
     /// The last local sequence number that is synced.
@@ -357,19 +357,20 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// The synced positions that a peer has last reported; nil if its lane has not started yet.
+    /// How far a peer has synced each writer's records, according to its latest report; nil until the connection to it
+    /// has started.
     func reportedVector(of peer: NodeID) -> VersionVector? {
         index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
     }
 
-    /// Whether a node can store records, as far as this node knows. If a peer keeps sending frames but grants no flow
-    /// control credit for `noCreditLimit`, this node assumes that the peer's disk refuses records.
+    /// Whether a node's disk is believed to accept records. The result is false for a peer that keeps sending frames
+    /// but has granted no flow control credit for `noCreditLimit`.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
     }
 
-    /// How many bytes are buffered because records of memory topics arrived out of order from a peer.
+    /// The size in bytes of a peer's memory topic messages that arrived out of order and are being buffered.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.
@@ -408,11 +409,10 @@ package struct LaneStatus: Equatable, Sendable {
     package let isConnected: Bool
     /// The version of the wire format that both nodes use.
     package let version: UInt8
-    /// Whether the peer's digest (a hash of its synced positions) recently matched this node's. If so, neither node
-    /// needs to pull records from the other.
+    /// Whether the peer and this node recently reported the same hash of their synced positions. If so, neither needs
+    /// to request records from the other.
     package let holdsTheSame: Bool
-    /// How far the peer is behind in syncing the records that this node wrote, as a difference of local sequence
-    /// numbers.
+    /// How far the peer lags behind in syncing this node's records, measured in local sequence numbers.
     package let lag: UInt64
     package let unreceivedBytes: Int
 }

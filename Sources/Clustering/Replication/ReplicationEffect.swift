@@ -28,7 +28,7 @@ package enum ReplicationEffect: Sendable {
     /// A living member has exchanged no frames with this node for a long time. Most likely the TCP port for replication
     /// is blocked on one of the two nodes. Reported once per outage.
     case laneDown(NodeID)
-    /// A reported outage has ended.
+    /// The connection to a peer works again after it was reported as down.
     case laneUp(NodeID)
     /// The next item for the peer needs a newer version of the wire format than the peer supports. This node sends the
     /// peer no more records until the peer is upgraded.
@@ -58,8 +58,8 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0
-    /// The number of records that a peer pushed while this node still lacked earlier records. This node refuses such a
-    /// record and asks the peer to resend from the gap. Normally 0.
+    /// The number of records from peers that this node refused because earlier records were missing. The peer is then
+    /// asked to resend from the first missing record. Normally 0.
     package internal(set) var recordsEarly: UInt64 = 0
     package internal(set) var pulls: UInt64 = 0
     package internal(set) var snapshotsSent: UInt64 = 0

@@ -14,8 +14,8 @@ package struct ReplicationSettings: Sendable {
     package var frameLimit = 2 * 1_024 * 1_024 - 64
     /// The maximum number of bytes in flight to a peer.
     package var windowBytes = 4 * 1_024 * 1_024
-    /// A node keeps the newest records that it wrote in memory, for peers that are almost up to date. This is the size
-    /// limit of that buffer, in bytes.
+    /// The size in bytes of the buffer that holds this node's newest records. Peers that are almost up to date are
+    /// served from it instead of from the log.
     package var tailBytes = 8 * 1_024 * 1_024
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
@@ -57,7 +57,7 @@ package struct ReplicationSettings: Sendable {
     package let maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
-    /// A full queue has two effects:
+    /// While the queue is full:
     ///
     /// - This node starts no pulls from the peer.
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
@@ -86,8 +86,8 @@ package struct ReplicationSettings: Sendable {
     package var interestScanTopics = 512
     /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)
-    /// The size limit, in bytes, of the queue in which messages for one peer's event loops wait to be sent. If the
-    /// queue is full, further messages go back to the event loops that sent them.
+    /// The maximum size in bytes of the outgoing messages queued for one peer's event loops. If the queue is full,
+    /// further messages are returned to their senders.
     package var peerMessageBytes = 16 * 1_024 * 1_024
     /// Room beyond ``peerMessageBytes``, in bytes, for the messages that enforce permissions. Ordinary clients can fill
     /// the rest of the queue with requests, but they cannot fill this room.

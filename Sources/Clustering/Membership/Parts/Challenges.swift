@@ -3,10 +3,10 @@ import Model
 /// The node id conflicts that this node is resolving, at most one per id. In a conflict, two processes claim the same
 /// id.
 ///
-/// When a new process sends packets with a known node id, either the node has restarted, or someone has started a
-/// second node from a copy of its data directory. To tell the two cases apart, this node pings the earlier process (the
-/// incumbent) if that process is still considered alive. If the incumbent answers, the new process (the newcomer) is
-/// refused and must exit. Otherwise the incumbent is declared dead, and the newcomer is accepted.
+/// A new process (the newcomer) may send packets with the node id of an earlier process (the incumbent). Either the
+/// node has restarted, or someone has started a second node from a copy of its data directory. To find out which, this
+/// node pings the incumbent, unless it is already known to be gone. If the incumbent answers, the newcomer is refused
+/// and must exit. Otherwise the incumbent is declared dead, and the newcomer is accepted.
 package struct Challenges: Sendable {
     /// One conflict: a new process has claimed a node id, and this node is checking whether the current owner of the id
     /// still answers.
@@ -17,22 +17,23 @@ package struct Challenges: Sendable {
         package let newcomer: Run
         /// The address of the newcomer.
         package let address: ProcessAddress
-        /// The number of the ping. The process that owns the id must answer with this number.
+        /// The sequence number sent in the ping. The answer must carry the same number.
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When to send the next ping. If no pings are left, this is when the newcomer gets the id.
+        /// When to ping the current owner of the node id again. After the last ping, this is the deadline for its
+        /// answer.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
         package var node: NodeID { address.node }
     }
 
-    /// What to do next for a challenge.
+    /// An action that the caller must take to resolve a node id conflict.
     package enum Step: Equatable {
-        /// Ping the incumbent.
+        /// Ping the process that currently owns the disputed node id.
         case ping(Member, number: UInt32)
-        /// The incumbent has not answered, so the newcomer gets the id.
+        /// Give the node id to the new process, because its current owner has not answered.
         case accept(ProcessAddress, inPlaceOf: Member)
     }
 
@@ -44,10 +45,11 @@ package struct Challenges: Sendable {
     /// The earliest time at which ``advance(to:members:)`` has something to do.
     package var nextDeadline: MonotonicTime { challenges.map(\.nextAt).min() ?? .distantFuture }
 
-    /// Whether a challenge is in progress for the given node id.
+    /// Whether two processes currently claim the given node id.
     package func contains(_ node: NodeID) -> Bool { challenges.contains { $0.node == node } }
 
-    /// Adds a challenge. The first ping is due at once.
+    /// Starts to resolve a conflict in which two processes claim one node id. The first ping to `incumbent` is due at
+    /// once.
     package mutating func insert(
         _ incumbent: Run, newcomer: Run, at address: ProcessAddress, number: UInt32, now: MonotonicTime
     ) {
@@ -79,8 +81,8 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Called when the owner of a disputed node id answers a ping. Removes and returns the matching challenge; nil if
-    /// there is none.
+    /// Ends a node id conflict because the current owner of the id has answered the ping. Returns the conflict, or nil
+    /// if the answer matches none.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

@@ -39,8 +39,10 @@ package struct ClusterView: Sendable {
 
     // MARK: Changes
 
-    /// Stores `record` if it is newer than the known one. `accusers` are the nodes that suspect the member. If the same
-    /// suspicion is already known, they are added to its accusers.
+    /// Stores `record` if it is newer than the known record of that member.
+    ///
+    /// - Parameter accusers: the nodes that suspect the member of having failed. They are recorded even if this node
+    ///   already knows of the suspicion.
     package mutating func merge(_ record: Member, accusers: [NodeID] = [], at now: MonotonicTime) -> Change {
         let known = others[record.id]
         if let known, record.precedence <= known.precedence {
@@ -62,8 +64,8 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Sets this node's state, and sets its incarnation number to `incarnation` + 1. The new record then overrides all
-    /// reports about this node with a number up to `incarnation`.
+    /// Sets this node's state, and raises the version of its record to `incarnation` + 1. The new record overrides all
+    /// gossip about this node up to version `incarnation`.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)
@@ -105,14 +107,14 @@ package struct ClusterView: Sendable {
     /// Whether there are changes that must still be sent.
     package var hasUnsentChanges: Bool { !queue.isEmpty }
 
-    /// Drops the unsent changes. Call it when this node is the only living member. Nothing is lost, because a member
-    /// that returns gets the whole member list.
+    /// Drops the changes that have not been gossiped yet. Call it when this node is the only living member. Members
+    /// that come back later do not need the changes, because they get the whole member list.
     package mutating func dropUnsentChanges() { queue = GossipQueue() }
 
     /// Encodes a packet and piggybacks unsent changes on it.
     ///
-    /// If this node lists the recipient in any state but `alive`, the packet starts with that record. So a member
-    /// learns from the next ping that it is suspected (Lifeguard §4.3, buddy system).
+    /// If this node does not list the recipient as `alive`, the packet starts with the recipient's own record. This way
+    /// a suspected member learns of the suspicion from the next ping (Lifeguard §4.3, buddy system).
     package mutating func packet(_ body: GossipPacket.Body, to node: NodeID, boot: Boot) -> [UInt8] {
         var writer = GossipPacketWriter(from: sender, body)
         if let recipient = others[node], recipient.boot == boot, recipient.state != .alive {

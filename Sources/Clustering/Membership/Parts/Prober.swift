@@ -9,8 +9,9 @@ package struct Prober: Sendable {
     package enum Step: Equatable {
         /// Ping the target again, and ask other members (the relays) to ping it too.
         case askRelays([Member], target: Member, number: UInt32)
-        /// Neither this node nor any member that it asked got an answer from the target. `target` is nil if the member
-        /// list no longer contains the probed process, for example because the node restarted during the probe.
+        /// The target answered neither this node's ping nor the pings of other members.
+        ///
+        /// `target` is nil if the probed process is no longer in the member list, for example after a restart.
         case failed(target: Member?)
     }
 
@@ -22,21 +23,20 @@ package struct Prober: Sendable {
     /// When the next probe starts. Ignored while a probe is running.
     private var nextAt: MonotonicTime
 
-    /// The probe of one member, from the ping to the end of the probe interval.
+    /// One check of whether a member is alive. It starts with a ping and ends when the probe interval is over.
     private struct Probe: Sendable {
         let target: NodeID
         /// The process that must answer.
         let run: Run
-        /// The number that the acknowledgement must have.
+        /// The sequence number sent in the ping. The acknowledgement must carry the same number.
         let number: UInt32
-        /// When to ask other members (relays) to ping the target; nil if they were already asked or the target has
-        /// answered.
+        /// When to ask other members to ping the target too. It becomes nil when they are asked or the target answers.
         var relaysAt: MonotonicTime?
         /// When the probe fails if there is no answer.
         var endsAt: MonotonicTime
         /// The members that were asked to ping the target too.
         var relays: [NodeID] = []
-        /// The members in `relays` that have reported that they got no answer from the target.
+        /// The members that pinged the target for this node and reported no answer.
         var nacks: [NodeID] = []
         /// Whether the target has answered.
         var isAcknowledged = false
@@ -104,7 +104,8 @@ package struct Prober: Sendable {
         return nil
     }
 
-    /// Processes an acknowledgement from the target or a relay, if it belongs to the current probe.
+    /// Marks the current probe as answered if the acknowledgement matches it. The acknowledgement may come from the
+    /// probed member, or from a member that pinged it for this node.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) {
         guard let probe = current, probe.number == number, !probe.isAcknowledged else { return }
         guard (node == probe.target && run == probe.run) || probe.relays.contains(node) else { return }
@@ -113,8 +114,8 @@ package struct Prober: Sendable {
         health.adjust(by: -1)
     }
 
-    /// Records that a relay (a member that pinged the target for this node) got no answer either. Such a report
-    /// suggests that the problem lies with the target and not with this node.
+    /// Records that `node` pinged the target at this node's request and got no answer either. This suggests that the
+    /// target is at fault, not this node.
     package mutating func recordNack(_ number: UInt32, from node: NodeID) {
         guard let probe = current, probe.number == number else { return }
         guard probe.relays.contains(node), !probe.nacks.contains(node) else { return }
@@ -133,9 +134,9 @@ package struct Prober: Sendable {
     }
 }
 
-/// A score that rises when this node appears to be slow itself (Lifeguard §4.1, local health multiplier).
+/// A score that rises when this node sees signs of its own slowness (Lifeguard §4.1, local health multiplier).
 ///
-/// A score of 0 means healthy. Each point makes a probe last one probe interval longer.
+/// A score of 0 means healthy. With each point, the node waits one more probe interval for a probed member to answer.
 package struct LocalHealth: Sendable {
     /// The score ranges from 0 (healthy) to `maximum`.
     package private(set) var score = 0

@@ -11,9 +11,9 @@ package struct RelayedPings: Sendable {
         package let target: NodeID
         /// The process that requested the ping.
         package let requester: ProcessAddress
-        /// The number in the ping request. Replies to the requester carry this number.
+        /// The sequence number that the requesting member chose. Replies to that member must carry it.
         package let requestNumber: UInt32
-        /// When to tell the requester that the target has not answered yet (a nack); nil once the nack has been sent.
+        /// When to tell the requesting member that the ping is still unanswered; nil once it has been told.
         package fileprivate(set) var nackAt: MonotonicTime?
         /// When this node stops waiting for an answer and discards the ping.
         package fileprivate(set) var endsAt: MonotonicTime
@@ -48,8 +48,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have reached their `nackAt` time, each only once. The caller must tell their requesters
-    /// that the target has not answered (a nack). Also discards the pings that have reached `endsAt`.
+    /// Returns the pings that have just timed out, and discards the expired ones. For each returned ping, the caller
+    /// must tell the requesting member that there was no answer.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

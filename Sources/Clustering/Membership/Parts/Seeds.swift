@@ -10,7 +10,7 @@ package struct Seeds: Sendable {
         let hostPort: HostPort
         /// The node that last answered at this address.
         var met: NodeID?
-        /// When the next hello is sent to the seed, if a hello is still necessary.
+        /// When to try again to contact this seed address. Ignored while a living node is known there.
         var nextAt: MonotonicTime
         /// How long to wait before retrying if the next hello gets no answer.
         var pause: Duration
@@ -19,11 +19,11 @@ package struct Seeds: Sendable {
     /// The maximum number of seeds. Further ones are ignored.
     package static let maximumCount = 256
 
-    /// This node's id. It is needed because one of the seeds may be this node's own address.
+    /// This node's id, used to recognize a seed address that points to this node itself.
     private let local: NodeID
     private let settings: MembershipSettings
     private var seeds: [Seed] = []
-    /// When the node next reports that no seed has answered.
+    /// When to warn again that this node has found no peer.
     private var isolatedAt = MonotonicTime.distantFuture
 
     package init(local: NodeID, settings: MembershipSettings) {
@@ -48,8 +48,8 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
-    /// Whether any seed address may belong to an unknown node. This node and all listed members count as known, even
-    /// members that are not alive.
+    /// Whether any seed address may belong to another node that is not in the member list. Dead members count as being
+    /// in the list.
     package func hasUnknown(members: MemberList) -> Bool {
         seeds.contains { seed in
             guard let met = seed.met else { return !members.members.contains { $0.gossip == seed.hostPort } }
@@ -57,12 +57,12 @@ package struct Seeds: Sendable {
         }
     }
 
-    /// When the next hello to a seed is due.
+    /// When to contact one of the seed addresses next.
     package func nextDeadline(members: MemberList) -> MonotonicTime {
         seeds.filter { isWanted($0, members) }.map(\.nextAt).min() ?? .distantFuture
     }
 
-    /// The addresses that must get a hello now.
+    /// Returns the seed addresses to contact now, and schedules their next attempts.
     package mutating func due(at now: MonotonicTime, members: MemberList) -> [HostPort] {
         let longest = members.livingCount == 0 ? settings.lonelyGreetIntervalMaximum : settings.greetIntervalMaximum
         var due: [HostPort] = []
@@ -82,7 +82,7 @@ package struct Seeds: Sendable {
         return seeds.filter { $0.met != local }.map(\.hostPort)
     }
 
-    /// Whether a seed needs a hello. It does if no living node is known at its address.
+    /// Whether this node must keep contacting a seed address. This is the case while no living node is known there.
     private func isWanted(_ seed: Seed, _ members: MemberList) -> Bool {
         guard let met = seed.met else { return true }
         return met != local && members[met]?.state.isLiving != true

@@ -1,7 +1,7 @@
 import Glibc
 import Model
 
-/// The current suspicions, at most one for each member.
+/// The members that are currently suspected of having failed, with one entry for each.
 package struct Suspicions: Sendable {
     /// Sorted by member id.
     private var suspicions: [Suspicion] = []
@@ -71,8 +71,8 @@ package struct Suspicion: Sendable {
     package private(set) var startedAt: MonotonicTime
     /// The members that suspect `node`, sorted by id. At most ``MemberUpdate/maximumAccusers``.
     package private(set) var accusers: [NodeID]
-    /// When to ping the suspected member next. It is nil if this node has only heard of the suspicion from other
-    /// members.
+    /// When to ping the suspected member next. Only a node whose own probe failed sends these pings; on other nodes
+    /// this is nil.
     package fileprivate(set) var nextPingAt: MonotonicTime?
 
     private let minimum: Duration

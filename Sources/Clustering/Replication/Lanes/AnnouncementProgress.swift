@@ -14,8 +14,7 @@ package struct AnnouncementProgress {
     private var owesSubscribers = true
     private var subscribersVersion: UInt64 = 0
     private var owedInterest: OwedInterest? = .all
-    /// The number of the frame that contains this node's newest interest (its subscribed filters); nil until that frame
-    /// is sent.
+    /// The number of the frame that carries this node's latest subscription filters; nil until that frame is sent.
     private var interestFrame: UInt64?
     private var lastWholeInterest: MonotonicTime?
     /// The newest version of this node's interest (its subscribed filters) that the peer has confirmed.
@@ -28,7 +27,7 @@ package struct AnnouncementProgress {
     private struct Presence {
         /// The newest version that was queued for the peer, even if it has not been sent yet; 0 for none.
         var told: UInt64 = 0
-        /// The version that the peer will have once all sent frames arrive.
+        /// The version of this node's presence list that the peer will have once all frames in flight arrive.
         var sent: UInt64 = 0
         /// The version that the peer has received.
         var received: UInt64 = 0
@@ -80,11 +79,13 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Checks whether the peer still has its copies of this node's subscribed filters and presence set. The peer has
-    /// reported the version of each copy: `interest` for the filters, and `theirs` for the presence set.
+    /// Resends this node's subscription filters or presence list in full if the peer has lost its copy. That happens,
+    /// for example, when the peer has considered this node dead.
     ///
-    /// Version 0 means that the peer has dropped that copy, for example because the peer considered this node dead.
-    /// This node then resends the whole set, at most once per `interval`.
+    /// - Parameters:
+    ///   - interest: the version of the peer's copy of the filters; 0 if it has none.
+    ///   - theirs: the version of the peer's copy of the presence list; 0 if it has none.
+    ///   - interval: the minimum time between two resends.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
@@ -119,11 +120,10 @@ package struct AnnouncementProgress {
         return announcements.items(after: presence.told, in: version)
     }
 
-    /// Removes and returns the queued announcements of this node's synced positions, subscriber counts and subscribed
-    /// filters.
+    /// Removes and returns the announcements that are queued for the peer: synced log positions, subscriber counts and
+    /// subscription filters.
     ///
-    /// - Parameter vector: how far this node has synced each journal. A journal holds the records that one process
-    ///   wrote for one group of topics.
+    /// - Parameter vector: how far this node has synced each replicated log to disk.
     package mutating func drainItems(
         for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
     ) -> [LaneItem] {
@@ -167,10 +167,9 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The version of this node's presence list that the peer will have after it receives this item; nil if the item
-    /// does not update that list. The presence list names the clients that are present in topics.
+    /// If this item updates the list of clients present in topics, the new version of that list. Otherwise nil.
     ///
-    /// A full list can be sent in several parts. Only the last part completes the update, so the others return nil.
+    /// When a list is split over several items, only the last one has a version.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

@@ -1,11 +1,10 @@
 import Model
 
-/// Compares the digest in a peer's heartbeats (pulses) with this node's digest.
+/// Detects that this node and a peer hold different records, by comparing hashes (digests) sent in heartbeats.
 ///
-/// Normally, each process pushes its own records to its peers. If a process stops pushing, for example because it has
-/// ended, some nodes may have more of its records than others. The digest detects this. A node computes it by hashing
-/// its synced positions in the records of all processes that no longer push to it. If two digests differ, one node may
-/// need to pull records from the other.
+/// Normally, each process pushes its own records to its peers. If a process crashes, node A may have received more of
+/// its records than node B. To detect this, each node hashes how many records it has synced from every process that no
+/// longer pushes to it. If the hashes of A and B differ, one of them may need to pull records from the other.
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?

@@ -1,18 +1,18 @@
 import Model
 
-/// The changes of a peer's interest (its subscribed filters) that this node has received but not applied yet.
+/// The changes to a peer's subscription filters that this node has received but not applied yet.
 ///
-/// When this node applies a change, it must report its last offset in each topic that it starts to forward. To find
-/// these topics for a new wildcard, it scans its memory topics. The scan runs in slices, so that it does not block the
-/// control plane. All changes that arrive during a scan are merged, and share the next scan.
+/// When the peer subscribes to a topic, this node must tell it the topic's latest offset. For a wildcard filter, that
+/// requires a scan of all memory topics. The scan runs in small steps, so that it does not block other work. Changes
+/// that arrive during a scan are merged and handled by the next scan.
 ///
-/// A change takes effect only at the end of its scan. To the peer, this looks like an ordinary network delay.
+/// A change takes effect when its scan ends. To the peer, the wait looks like an ordinary network delay.
 struct InterestUpdates {
     private var scan: Scan?
-    /// The changes that wait for the next scan, merged into one. Its size is bounded, because a filter that is added
-    /// and then removed again leaves no entry.
+    /// The filter changes that arrived since the last scan started, merged into one. Repeated changes do not make it
+    /// grow, because removing a filter cancels an earlier addition.
     private var waiting: Change?
-    /// How many more topics the current slice may check.
+    /// How many more topics the scan may check before it must pause for other work.
     private var allowance = 0
     private var nextSlice = MonotonicTime.zero
 
@@ -49,10 +49,12 @@ struct InterestUpdates {
     /// When ``advance(_:topics:settings:at:)`` must be called next.
     var nextDeadline: MonotonicTime { scan == nil && waiting == nil ? .distantFuture : nextSlice }
 
-    /// Queues a change from version `base` to `version`. If `base` is 0, `added` replaces all filters. Any other `base`
-    /// must equal the last version that was received, or the change is ignored.
+    /// Queues a change that takes the peer's subscription filters from version `base` to `version`.
     ///
-    /// - Parameter applied: the version that is in effect.
+    /// If `base` is 0, `added` replaces all filters. Otherwise the change is ignored unless `base` is the latest
+    /// version received.
+    ///
+    /// - Parameter applied: the version that is currently in effect.
     mutating func append(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], applied: UInt64
     ) {
@@ -67,7 +69,8 @@ struct InterestUpdates {
         waiting = change
     }
 
-    /// Continues the scan. If it ends, applies its change to `interest`.
+    /// Continues to search for the topics that match the peer's new filters. When the search is complete, applies the
+    /// filter change to `interest`.
     ///
     /// - Returns: the topics that this node now starts to forward; nil if no change was applied.
     mutating func advance(
@@ -90,8 +93,8 @@ struct InterestUpdates {
             }
             allowance -= 1
             current.position = topic.number
-            // Leave out the topics that the peer already subscribes to. Their messages may still be on their way, and a
-            // high watermark would make the peer think that these messages are missing.
+            // Skip topics that the peer already subscribes to, because their messages may still be in flight. If the
+            // peer learned the latest offset first, it would consider those messages lost.
             if filters.hasMatch(for: topic.name), !interest.wants(topic.name) { current.found.append(topic.name) }
         }
         let change = current.change

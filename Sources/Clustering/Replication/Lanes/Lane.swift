@@ -11,8 +11,8 @@ struct Lane {
     let version: UInt8
     var window: SendWindow
     var inbound = ReceiveWindow()
-    /// The control items that wait to be sent: the item that starts the session, requests for records, and answers to
-    /// the peer. They are sent before any records.
+    /// The queued control messages: the session start, requests for records, and replies. They are sent before any
+    /// records.
     private(set) var control: [LaneItem] = []
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
@@ -21,8 +21,7 @@ struct Lane {
     var interest = PeerInterest()
     private var interestUpdates = InterestUpdates()
     var digests = DigestComparison()
-    /// The peer's latest report of its position in each journal. A journal holds the records that one process wrote for
-    /// one group of topics.
+    /// How far the peer has got in each replicated log, according to its latest report.
     var known = VersionVector()
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
@@ -33,7 +32,7 @@ struct Lane {
     var isSilent = false
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
-    /// Whether peer messages filled the last frame, so that it had no room for records.
+    /// Whether messages between event loops took up the whole previous frame, leaving no room for replicated records.
     private var isFilledByPeerMessages = false
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit.
@@ -63,14 +62,14 @@ struct Lane {
     /// - the time that this node's frames have waited for an acknowledgement
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
-    /// Whether the lane is idle: the peer is reachable, it had acknowledged all frames at least `time` ago, and no
-    /// control item or announcement is queued.
+    /// Whether the connection to a reachable peer is idle. This means that no control message or announcement is
+    /// queued, and no frame has been in flight for `time`.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
-    /// Whether to reconnect to the peer. This is true if one direction has been silent for `interval`, and the last
-    /// attempt is at least `interval` old.
+    /// Whether to reconnect to the peer because nothing has got through in one direction for `interval`. Attempts are
+    /// at least `interval` apart.
     func needsConnection(after interval: Duration, at now: MonotonicTime) -> Bool {
         isReachable && now - lastReconnect >= interval && silence(at: now) >= interval
     }
@@ -78,10 +77,10 @@ struct Lane {
     /// Notes that a new connection is being opened.
     mutating func reconnected(at now: MonotonicTime) { lastReconnect = now }
 
-    /// Returns whether a heartbeat (pulse) is due, and if so, marks it as sent.
+    /// Returns whether a heartbeat is due, and if so, marks it as sent.
     ///
-    /// Heartbeats are sent even on a busy connection. Only a heartbeat tells the peer that this node is missing some of
-    /// the peer's announcements, or some records of a third node.
+    /// Heartbeats are sent even on a busy connection, because they carry information that other frames do not. The peer
+    /// uses it to find out which announcements and records this node is missing.
     mutating func markPulseSentIfDue(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -107,8 +106,11 @@ struct Lane {
         told.compare(interest: interest, presence: presence, in: window, interval: interval, at: now)
     }
 
-    /// Records that this node has synced its log up to the local sequence number `sequence`, and each journal up to its
-    /// position in `vector`.
+    /// Records how far this node has synced to disk, so that the peer's frames can be acknowledged as durable.
+    ///
+    /// - Parameters:
+    ///   - sequence: the synced position in the local log.
+    ///   - vector: the synced position for each writer's records.
     mutating func synced(through sequence: UInt64, _ vector: VersionVector) {
         let run = self.run
         inbound.synced(through: sequence) { slot in run.map { vector[$0, slot] } ?? .max }
@@ -130,8 +132,8 @@ struct Lane {
         interestUpdates.append(base: base, version: version, added: added, removed: removed, applied: applied)
     }
 
-    /// Works on the queued changes of the peer's interest. Confirms each change that takes effect, with the last
-    /// offsets of the topics that this node now starts forwarding to the peer.
+    /// Applies the peer's queued subscription changes and confirms them to the peer. The confirmation includes the
+    /// latest offset of each newly subscribed topic.
     mutating func advanceInterest(
         topics: PublishedTopics, ledger: any ReplicaLedger, settings: ReplicationSettings, at now: MonotonicTime
     ) {
@@ -167,13 +169,13 @@ struct Lane {
         control += LaneItem.start(vector, epoch: epoch, to: peer)
     }
 
-    /// Whether the `control` queue has room.
+    /// Whether the queue of outgoing control messages has room.
     ///
-    /// A full queue has two effects:
+    /// While the queue is full:
     ///
-    /// - This node starts no pulls (requests for records) from the peer.
-    /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
-    ///   node drops its copy of the filters, and the peer resends all of them later.
+    /// - This node requests no records from the peer.
+    /// - This node cannot confirm changes to the peer's subscription filters. If a change arrives, it drops its copy of
+    ///   the filters, and the peer resends all of them later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -181,8 +183,12 @@ struct Lane {
         push.isOutdated ? 0 : window.room(bytes: settings.windowBytes, frames: settings.maximumUnsyncedFrames)
     }
 
-    /// Fills the next frame. In order of priority, it takes control items, messages for the peer's event loops, items
-    /// that were read from the log or a ring buffer, and finally this node's newest records.
+    /// Fills the next frame from these sources, in order of priority:
+    ///
+    /// 1. control messages
+    /// 2. messages for the peer's event loops
+    /// 3. data that was read from the log or a ring buffer
+    /// 4. this node's newest records
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
         var taken = 0
         for item in control {
@@ -192,8 +198,8 @@ struct Lane {
             taken += 1
         }
         if taken > 0 { control.removeFirst(taken) }
-        // Peer messages normally go before records. But a flood of them must not stop replication. So after a frame
-        // that they have filled, the records go first.
+        // Messages between event loops normally go before records. If they filled the previous frame, records go first
+        // this time, so that a flood of messages cannot stop replication.
         let recordsGoFirst = isFilledByPeerMessages
         isFilledByPeerMessages = false
         if !recordsGoFirst, !body.isFull {
@@ -225,7 +231,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Removes and returns the messages from this node's event loops that the peer has not confirmed, oldest first. A
-    /// message is removed only if its ``ReturnPolicy`` allows it to go back to its sender.
+    /// Takes back the messages that the peer has not acknowledged, oldest first, so that they can be returned to their
+    /// senders. Leaves those whose ``ReturnPolicy`` forbids this.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -15,8 +15,8 @@ package struct PeerInterest {
     /// Whether the peer has announced this very filter.
     package func contains(_ filter: TopicFilter) -> Bool { wanted[filter] != nil }
 
-    /// Updates the filters from version `base` to `version`. If `base` is 0, `added` replaces all filters. Any other
-    /// `base` must equal the current version, or the update is ignored.
+    /// Changes the filters from version `base` to `version`. If `base` is 0, `added` replaces all filters. Otherwise
+    /// the change is ignored unless `base` is the current version.
     package mutating func apply(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]) {
         guard base == 0 || base == self.version else { return }
         if base == 0 { wanted = FilterTree() }

@@ -3,13 +3,17 @@ import Model
 
 /// The requests from a peer that this node answers by reading its log or ring buffers.
 ///
-/// A pull asks for records that another process wrote, a fetch for messages of a memory topic, and a repair for records
-/// that the peer has lost. At most one read of each kind runs at a time.
+/// There are three kinds, and at most one read of each kind runs at a time:
+///
+/// - A pull asks for records that another process wrote.
+/// - A fetch asks for messages of a memory topic.
+/// - A repair asks for records that the peer has lost.
 package struct PeerReads {
     private var pulls = Deque<Pull>()
     private var fetch: Fetch?
     private var repair: Repair?
-    /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.
+    /// Whether a log read is still running for a repair request that the peer has since replaced. The result of that
+    /// read will be ignored.
     private var hasStaleRepairRead = false
 
     /// A peer's request for records that this process did not write. They come from another node, or from an earlier
@@ -68,7 +72,8 @@ package struct PeerReads {
         return RingRead(memoryPartition: fetch.memoryPartition, after: fetch.after, byteLimit: byteLimit)
     }
 
-    /// The next read of the log for a pull; nil if a read is running or nothing was requested.
+    /// Returns the next log read needed to serve the peer's requests for records; nil if a read is running or nothing
+    /// was requested.
     package mutating func nextPull(byteLimit: Int) -> JournalRead? {
         guard let pull = pulls.first, !pull.isReading else { return nil }
         pulls[0].isReading = true
@@ -105,8 +110,8 @@ package struct PeerReads {
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next
         pulls[0].isReading = false
-        // The answer to the peer stops at the end of the log, or at records that are damaged on this node. The peer may
-        // get the damaged records from another node.
+        // Finish the answer at the end of the log, or at the first damaged record. The peer can request the damaged
+        // records from another node.
         guard chunk.isAtEnd || chunk.isHeldUp else { return items }
         pulls.removeFirst()
         return items + [.pulled(origin)]

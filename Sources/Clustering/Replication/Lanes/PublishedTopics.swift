@@ -1,10 +1,10 @@
 import Model
 
-/// The memory topics to which this process has published, in the order of their first messages. Only these topics have
-/// a high watermark (last offset) that a peer may need.
+/// The memory topics that this process has published to, ordered by their first message. Peers may need to be told the
+/// latest offset of these topics.
 ///
-/// A reader can go through the list in several steps, even if topics are added or deleted in between. The limit on the
-/// number of topics also limits this list.
+/// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
+/// maximum number of topics.
 struct PublishedTopics {
     /// The topics in ascending order of their numbers. Up to half of the entries belong to deleted topics.
     private var entries: [(number: UInt64, name: TopicName)] = []
@@ -12,14 +12,14 @@ struct PublishedTopics {
     private var numbers: [TopicName: UInt64] = [:]
     private var lastNumber: UInt64 = 0
 
-    /// Adds a topic when this process publishes its first message.
+    /// Adds the record's topic to the list if this is the first message that this process publishes to it.
     mutating func published(_ record: Record) {
         guard record.position == 0, let message = record.message, message.offset == 1 else { return }
         insert(message.topic)
     }
 
-    /// Removes a topic that is no longer a memory topic. Adds a disk topic that has become a memory topic, because it
-    /// may already have messages.
+    /// Updates the list when a topic stops or starts being a memory topic. A former disk topic is added at once,
+    /// because it may already have messages.
     mutating func apply(_ transition: TopicTransition) {
         if transition.after?.durability != .memory {
             remove(transition.name)

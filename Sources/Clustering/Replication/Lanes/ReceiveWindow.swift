@@ -16,17 +16,18 @@ package struct ReceiveWindow {
     /// When the delayed acknowledgement is due; `.distantFuture` if there is none.
     package private(set) var nextDeadline = MonotonicTime.distantFuture
 
-    /// Limits on delaying an acknowledgement. When the number or total size of unacknowledged frames reaches its limit,
-    /// this node acknowledges them at once. A longer delay could force the peer to stop sending.
+    /// How many frames or bytes may wait for a delayed acknowledgement. At either limit, this node acknowledges them at
+    /// once, so that the peer does not have to stop sending.
     package static let delayLimit = (frames: 64, bytes: LaneFrame.targetBytes)
 
     private struct UnsyncedFrame {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// The frame's records that this node refused because earlier records were missing; usually empty. Maps each
-        /// slot (hash bucket of topics) to the position of its last refused record. The frame becomes durable only
-        /// after the peer has resent the refused records and this node has synced them.
+        /// The records in this frame that were refused because earlier ones were missing; usually empty. The frame is
+        /// not durable until they have been resent and synced.
+        ///
+        /// The key is a hash bucket of topics, and the value is the last refused position in it.
         let early: [Slot: UInt64]
     }
 
@@ -67,10 +68,9 @@ package struct ReceiveWindow {
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
     }
 
-    /// Records that this node has synced its log up to the local sequence number `sequence`.
+    /// Marks frames as durable after this node has synced its log up to the local sequence number `sequence`.
     ///
-    /// - Parameter position: given a slot (hash bucket of topics), returns how far this node has synced the records
-    ///   that the peer's current process wrote in that slot.
+    /// - Parameter position: returns how far the peer's records are synced on this node, for one hash bucket of topics.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in
@@ -82,7 +82,7 @@ package struct ReceiveWindow {
         owesAcknowledgement = true
     }
 
-    /// Notes that a frame was sent to the peer. No acknowledgement is due after that, because every frame carries the
+    /// Clears the pending acknowledgement. Call it after sending any frame to the peer, because every frame carries the
     /// current acknowledgements.
     package mutating func acknowledged() {
         owesAcknowledgement = false

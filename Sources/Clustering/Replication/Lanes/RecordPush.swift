@@ -27,16 +27,15 @@ package struct RecordPush {
     private var prepared = Deque<LaneItem>()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
-    /// How many log reads were still running when the push to the peer was restarted. The results of these reads are
-    /// ignored.
+    /// How many log reads are left over from before the last restart of sending. Their results are ignored.
     private var staleReads = 0
     /// Whether a log read for this peer has skipped records because they are no longer retained. The flag is cleared
     /// when a read reaches the end of the log.
     private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
-    /// For each memory topic, the offset of the last message that was sent to the peer (the high watermark). An entry
-    /// is removed once the watermark has been announced to the peer.
+    /// The last offset sent to the peer in each memory topic. An entry is kept only until it has been reported to the
+    /// peer.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasSkippedRecords = false
@@ -49,9 +48,10 @@ package struct RecordPush {
     /// Whether any items from the log or a ring buffer are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
-    /// Starts or restarts sending this node's records. `vector` says which records the peer already has; these are
-    /// skipped. The other records are sent from memory if all of them are still there, and from the log otherwise.
+    /// Starts or restarts sending this node's records to the peer. The records come from memory if all of them are
+    /// still there, and from the log otherwise.
     ///
+    /// - Parameter vector: the records that the peer already has. They are skipped.
     /// - Returns: the local sequence number up to which the peer has this node's records.
     package mutating func start(from vector: VersionVector, of own: Origin, tail: RecordTail) -> UInt64 {
         if case .log(_, true) = source { staleReads += 1 }
@@ -60,8 +60,8 @@ package struct RecordPush {
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
         omitsRecords = false
-        // The peer may have missed messages of memory topics: they can be evicted before they are sent, and they are
-        // never in the log. Send the last offset (high watermark) of each topic, so that the peer can detect gaps.
+        // The peer may have missed messages of memory topics, and those cannot be resent from the log. Send it the
+        // latest offset of each topic, so that it can detect the loss.
         hasSkippedRecords = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
             source = .tail(index: tail.base)
@@ -101,8 +101,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // Advance `through` only after all items in `prepared` are sent. Otherwise, the peer could sync just some of
-        // these items, and this node would conclude that the peer has all of them.
+        // Count the batch as sent only now that its last item is in a frame. Otherwise, an acknowledgement for part of
+        // the batch would be taken to cover all of it.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -118,8 +118,8 @@ package struct RecordPush {
             hasSkippedRecords = true
             return false
         }
-        // A publisher may be waiting for the peer to sync records that came from the log. If the frame already has
-        // items, they may be such records. So let the peer delay its sync only if the frame is still empty.
+        // Allow the peer to delay its disk sync only if no publisher waits for it. For items already in the frame this
+        // is unknown, so the frame must still be empty.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -146,9 +146,10 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the high watermarks (last offsets) to send for the topics that the peer subscribes to. Normally, only
-    /// the watermarks that changed since the last call are returned. If messages may have been skipped, all watermarks
-    /// are returned.
+    /// Returns the latest offsets of the topics that the peer subscribes to, so that it can detect lost messages.
+    ///
+    /// Normally, it returns only the offsets that changed since the last call. If messages may have been skipped, it
+    /// returns all of them.
     package mutating func drainHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -166,9 +167,8 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Wait until all reads from before the last restart have finished. Results carry no id, so the next
-        // `staleReads` results are assumed to be outdated and are ignored. If a new read finished first, its result
-        // would be ignored by mistake.
+        // Do not start a read while outdated reads are still running. Results carry no id, so a new result that arrived
+        // first would be mistaken for an outdated one and dropped.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
@@ -188,9 +188,9 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // A read can skip an old record A because a newer record B has replaced it. A must not count as replicated
-        // before the peer has B, and B can be anywhere later in the log. So after a skip, do not advance
-        // `preparedThrough` until the end of the log.
+        // The read may have skipped record A because a newer record B replaced it. A counts as replicated only once the
+        // peer has B, and B can be anywhere later in the log. So after a skip, report no progress until the end of the
+        // log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
         // Keep reading the log to its end, even if the next records are also in memory. Only a log read reveals which

@@ -14,8 +14,8 @@ package struct RecordTail {
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each slot (hash bucket of topics), the position of the last record that was removed from memory. A peer that
-    /// does not have that record yet must be served from the log.
+    /// The position of the last record evicted from memory, for each hash bucket of topics. A peer that still needs an
+    /// evicted record is served from the log.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {
@@ -31,8 +31,8 @@ package struct RecordTail {
     package subscript(index: Int) -> Sequenced { records[index - base] }
 
     package mutating func append(_ record: Sequenced) {
-        // Keep only what peers need. A `Sequenced` also describes how the record changed this node, and that
-        // description takes a lot of memory.
+        // Keep only the fields that peers need. The rest of a `Sequenced` describes the record's effects on this node,
+        // and takes a lot of memory.
         records.append(
             Sequenced(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
         lastSequence = record.sequence

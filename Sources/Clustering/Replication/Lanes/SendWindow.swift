@@ -8,8 +8,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// The sent frames that the peer has not synced yet. Once the peer has received frame number `sequence`, it has all
-    /// of this node's records up to the local sequence number `ownThrough`.
+    /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. `ownThrough` is how
+    /// far this node had got in sending its own records, as a local sequence number.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -101,8 +101,8 @@ package struct SendWindow {
         unreceived.isEmpty && now - lastReceipt >= time
     }
 
-    /// Returns the unacknowledged frames if it is time to resend them. That is the case when `interval` has passed
-    /// since the last acknowledgement or resend. If `isProbe` is true, returns only the oldest frame.
+    /// Returns the unacknowledged frames for resending, once `interval` has passed since the last acknowledgement or
+    /// resend. If `isProbe` is true, returns only the oldest frame.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
@@ -111,8 +111,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Takes the messages for the peer's event loops out of all unacknowledged frames, so that they can go back to
-    /// their senders. Takes only messages whose ``ReturnPolicy`` allows it.
+    /// Takes messages back out of the unacknowledged frames, so that they can be returned to their senders. Leaves
+    /// those whose ``ReturnPolicy`` forbids this.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -122,18 +122,20 @@ package struct SendWindow {
         return returned
     }
 
-    /// Resets `ownDurable`, which says how far the peer has synced this node's records. Called when the push restarts.
+    /// Resets how far the peer is known to have synced this node's records. Call it when sending restarts.
     ///
-    /// Acknowledgements of frames that were sent before this call no longer advance `ownDurable`, because the peer may
-    /// lack records that precede those frames.
+    /// Frames sent before the restart no longer count toward this position, because the peer may be missing records
+    /// that precede them.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Called when every record up to the local sequence number `sequence` has been either sent or skipped. Records are
-    /// skipped if the peer does not need them, so the peer never acknowledges them. They count as synced if the peer
-    /// has synced every frame that was sent.
+    /// Counts all records up to the local sequence number `sequence` as synced by the peer, provided that it has synced
+    /// every frame sent so far.
+    ///
+    /// This accounts for records that were skipped because the peer does not need them. No acknowledgement ever covers
+    /// those.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -145,8 +147,7 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence that the peer will have once it receives this frame.
     let presence: UInt64
-    /// This frame's messages for the peer's event loops, in order. Lists only the messages that may be taken out of the
-    /// frame and returned to their senders.
+    /// The messages in this frame that may be returned to their senders if the peer is unreachable, in order.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {

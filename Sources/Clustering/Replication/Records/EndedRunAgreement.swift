@@ -1,17 +1,16 @@
 import Model
 
-/// Determines which runs are final. A run is one process of a node, from start to exit. A run is final when it has
-/// ended and no node will receive any more of its records.
+/// Determines which exited processes are final, meaning that no node will receive any more of their records.
 ///
-/// Each run writes its own sequences of records, and no other run adds to them. So once all members have the same
-/// records of an ended run, no more can arrive.
+/// Each process writes its own sequences of records, and no other process adds to them. So once all members have the
+/// same records of an exited process, no more can arrive.
 ///
-/// Knowing which runs are final keeps the cursors of clients short. A cursor normally has one entry for each run, but a
-/// single entry can represent a final run and all earlier runs of the same node.
+/// This keeps client cursors short. A cursor normally has one entry for each process, but a single entry can cover a
+/// final process and all earlier processes of the same node.
 package struct EndedRunAgreement {
     /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
-    /// The digest that was last compared, and whether all members agreed on it.
+    /// The last hash of log positions that was compared with the peers, and whether all members reported the same hash.
     private var compared: (digest: UInt64, isComplete: Bool)?
     /// When the first comparison was made.
     private var began: MonotonicTime?
@@ -19,9 +18,10 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer can help decide which runs (processes of nodes) are final. The peer must have reported its
-        /// current process. It must also understand cursor entries that cover several ended runs. An older build would
-        /// misread such an entry and resend messages that the client already has.
+        /// Whether the peer takes part in deciding that all records of an exited process have arrived.
+        ///
+        /// This requires that the peer has identified its current process. Its build must also understand the shortened
+        /// cursors that result. An older build would misread them and deliver duplicates to clients.
         package let canAgree: Bool
         /// The digest on which the peer and this node agree, and since when they have agreed.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
@@ -35,16 +35,15 @@ package struct EndedRunAgreement {
 
     package init() {}
 
-    /// Checks whether the reachable peers have the same records of ended runs (past processes) as this node.
+    /// Checks whether the reachable peers have the same records from exited processes as this node.
     ///
     /// - Parameters:
-    ///   - digest: a hash of how far this node has synced the records of each ended run.
+    ///   - digest: a hash of how far this node has synced the records of each exited process.
     ///   - members: all other members of the cluster.
-    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
-    ///     cannot know which records the peers have.
-    ///   - interval: how long a peer must have reported `digest` before the peer counts as agreeing.
-    /// - Returns: whether the caller must call ``update(_:through:)``. True if all reachable peers report `digest`, and
-    ///   something has changed since the last update: either the digest, or whether all members agree on it.
+    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet.
+    ///   - interval: how long a peer must have reported `digest` before it counts as agreeing.
+    /// - Returns: true if all reachable peers report `digest` and the outcome differs from the last one. The caller
+    ///   must then call ``update(_:through:)``.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime
@@ -64,9 +63,9 @@ package struct EndedRunAgreement {
         return true
     }
 
-    /// Stores, for each node, the newest ended run (past process) that the peers agree on.
+    /// Stores each node's most recent exited process from which no more records are expected.
     ///
-    /// - Parameter sequence: this node has synced the records of these runs up to this local sequence number.
+    /// - Parameter sequence: this node has synced the records of these processes up to this local sequence number.
     /// - Returns: whether ``runs`` has changed.
     package mutating func update(_ ended: [NodeID: Epoch], through sequence: UInt64) -> Bool {
         let complete = compared?.isComplete == true ? ended : runs.complete

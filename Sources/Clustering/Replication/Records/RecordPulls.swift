@@ -1,10 +1,9 @@
 import Model
 
-/// Tracks the pulls that are in progress. A pull asks a peer for the records that one process wrote. That process is
-/// called the origin.
+/// Tracks this node's open requests to peers for records that another process wrote. Such a request is called a pull.
 ///
-/// Normally, an origin pushes its records itself. A pull is needed when the origin has ended or is unreachable. This
-/// node asks only one peer at a time for the records of an origin.
+/// Normally, each process pushes its own records. A pull is needed when that process has exited or is unreachable. For
+/// each such process, this node asks one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
@@ -25,17 +24,16 @@ package struct RecordPulls {
         pulls[origin] = Pull(holder: holder, lastRecord: now)
     }
 
-    /// Notes that a new record of an origin has arrived.
+    /// Notes that a new record written by the process `origin` has arrived.
     package mutating func progressed(_ origin: Origin, at now: MonotonicTime) {
         pulls[origin]?.lastRecord = now
         pulls[origin]?.hasBroughtRecords = true
     }
 
-    /// Called when the peer `holder` has finished answering a pull (a request for records). If the answer contained new
-    /// records, the pull ends now. Otherwise the pull ends only after `pause`, so that this node does not ask the next
-    /// peer immediately.
+    /// Handles the end of the peer `holder`'s answer to a request for records. If the answer had new records, the
+    /// request is closed now. Otherwise it stays open for `pause`, to delay asking the next peer.
     ///
-    /// - Returns: whether the pull has ended.
+    /// - Returns: whether the request was closed.
     package mutating func finished(
         _ origin: Origin, by holder: NodeID, pause: Duration, timeout: Duration, at now: MonotonicTime
     ) -> Bool {

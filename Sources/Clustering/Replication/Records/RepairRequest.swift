@@ -7,8 +7,8 @@ struct RepairRequest {
     private(set) var pieces: [Piece]
     /// When the request was added.
     let since: MonotonicTime
-    /// Whether this node has told its log that the missing records are unavailable for now. That happens when every
-    /// node that may still have them is unreachable.
+    /// Whether the missing records have been reported as temporarily unavailable, because every node that may have them
+    /// is unreachable.
     var isUnavailable = false
 
     /// A range of missing records. `refused` lists the nodes that were asked for these records but do not have them.

@@ -1,12 +1,12 @@
 import Model
 
-/// Recovers records from peers after damage to this node's log has destroyed the local copies.
+/// Recovers records from peers when this node's own copies are damaged.
 ///
 /// Each peer is asked for one range at a time. A request ends when all its records have arrived, or when every node
 /// that may have them has answered.
 ///
-/// Other incoming records pass through the sequencer, which numbers them and drops duplicates. Recovered records go
-/// directly to the log, because the sequencer has seen them before and would drop them.
+/// Recovered records are written directly to the log. They bypass the sequencer, which has seen them before and would
+/// drop them as duplicates.
 package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
@@ -31,9 +31,10 @@ package struct RepairRequests {
         }
     }
 
-    /// If `record` is one of the missing records, stores it until ``drainRecovered()`` hands it over for the log.
+    /// Keeps `record` if it is one of those lost from this node's log. ``drainRecovered()`` later returns it for
+    /// writing.
     ///
-    /// - Returns: whether it was missing.
+    /// - Returns: whether the record was kept.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
         var isMissing = false
         for index in requests.indices where requests[index].run.holds(record) {
@@ -68,13 +69,12 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Ends each request that needs no more answers, because every node that may have the missing records has answered.
-    /// If a request is waiting only for unreachable nodes, keeps it open and reports it as unavailable.
+    /// Ends each request for lost records once every node that may have them has answered. A request that waits only
+    /// for unreachable nodes stays open, and is reported as unavailable after `timeout`.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
-    ///   - reachable: the holders that can answer now.
-    ///   - timeout: how long a request waits for unreachable holders before it is reported as unavailable.
+    ///   - reachable: those of `holders` that can answer now.
     package mutating func removeCompleted(
         holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
     ) -> [(run: AbsentRange, outcome: RepairOutcome)] {

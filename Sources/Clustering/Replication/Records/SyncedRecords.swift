@@ -10,8 +10,8 @@ package struct SyncedRecords {
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Ranges of records that no longer exist and must be skipped. `vector` advances past a range once the log is
-    /// synced up to the `sequence` of that range.
+    /// Ranges of records that no longer exist and must be skipped. Each range counts as synced once the local log is
+    /// synced up to its `sequence`.
     private var absent: [(sequence: UInt64, run: AbsentRange)] = []
     /// When the disk last made progress. Used to detect a stalled disk. Also reset when records arrive at an idle disk,
     /// so that idle time does not count as a stall.

@@ -10,8 +10,8 @@ package struct FrameBody {
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The peer messages (messages between event loops) in this body that can be returned to their senders. They are
-    /// returned if the peer becomes unreachable before it acknowledges the frame.
+    /// The messages in this frame that go back to their senders if the peer becomes unreachable before acknowledging
+    /// the frame.
     package private(set) var returnable: [SentEnvelope] = []
 
     /// - Parameter frameLimit: the maximum size of a frame between two nodes, in bytes.
