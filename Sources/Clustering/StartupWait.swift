@@ -8,26 +8,25 @@ package enum RegistryLag: Hashable, Sendable {
     case connecting
     /// A living peer has registry records that this node lacks. `progress` changes whenever more records arrive.
     case fetching(progress: UInt64)
-    /// This node has the registry of every peer that it knows to be alive. But there may be more peers: it has not
-    /// heard of some member yet, or of the node at one of the addresses to join.
+    /// This node has the metadata of all the living peers that it knows, but other peers may exist. It has no news yet
+    /// of at least one member or configured join address.
     case unknownPeers
     case caughtUp
 }
 
 /// Decides how long a starting node waits before it serves clients.
 ///
-/// The registry (the cluster metadata) of a new or restarted node is out of date. If the node served clients at once,
-/// they could use rights that they have lost, or create and change a topic that belongs to somebody else. So the node
-/// first gets the registry from its peers. It gives up on peers that do not respond, because both sides of a network
-/// partition must keep working.
+/// A new or restarted node has outdated cluster metadata. If it served clients at once, they could use revoked
+/// permissions or change topics that belong to someone else. So the node first gets the metadata from its peers. It
+/// gives up on peers that do not respond, because both sides of a network partition must keep working.
 package struct StartupWait {
     /// How long the node looks for its first peer.
     private static let firstPeerLimit = Duration.seconds(3)
-    /// How long after its start the node keeps looking for more peers. The peers that it has found may have just
-    /// started too, so their registries may be out of date. A running peer needs up to 1 s to notice a restarted node.
+    /// How long a starting node keeps looking for more peers. The first peers that it finds may have just started too,
+    /// and have outdated metadata. An up-to-date peer can take up to 1 s to notice this node.
     private static let furtherPeersLimit = Duration.milliseconds(1_500)
-    /// How long the node waits for a living peer to report which records it has. The time is counted from the node's
-    /// start, and begins again whenever missing records arrive.
+    /// How long a starting node waits for a living peer to report which records it has. The timer restarts whenever
+    /// missing records arrive.
     private static let laneLimit = Duration.seconds(5)
     /// How long the node waits for the next missing record to arrive. This is long enough to repeat a failed request.
     private static let stallLimit = Duration.seconds(10)

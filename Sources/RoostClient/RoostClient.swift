@@ -33,8 +33,8 @@ public final class RoostClient: Sendable {
     /// The default timeout of a publish. Nodes detect duplicate message ids for 5 minutes. The timeout is shorter, so
     /// that all retries fall within that time.
     public static let publishTimeout = Duration.seconds(240)
-    /// The extra time that the client waits after a request's timeout has passed. This gives the node's timeout error
-    /// time to arrive before the client gives up.
+    /// How much longer than a request's timeout the client waits, so that the node's own timeout error can arrive
+    /// first.
     private static let requestGrace = Duration.seconds(5)
     /// The maximum number of notices buffered for a reader. When the buffer is full, the oldest notice is dropped.
     private static let noticeLimit = 1_000
@@ -166,7 +166,7 @@ public final class RoostClient: Sendable {
         return enqueue(attributes, as: messageID, isFireAndForget: acknowledgement == .unacknowledged, timeout: timeout)
     }
 
-    /// Publishes a message. `attributes` are sent unchanged as the attributes of the protocol's `publish` method.
+    /// Publishes a message with raw attributes. They are passed unchanged to the protocol's `publish` method.
     package func enqueue(
         _ attributes: JSONValue, as messageID: String, isFireAndForget: Bool = false, timeout: Duration = publishTimeout
     ) -> Publication {
@@ -287,8 +287,8 @@ public final class RoostClient: Sendable {
 
     // MARK: Topics
 
-    /// Returns stored messages: the newest ones, those after `since`, or those older than the message whose id is
-    /// `before`.
+    /// Returns a page of stored messages. By default, these are the newest ones. Use `since` to page forward, or
+    /// `before` to page backward.
     ///
     /// - Parameters:
     ///   - until: the latest message timestamp to include.

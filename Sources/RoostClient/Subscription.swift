@@ -16,7 +16,8 @@ import Synchronization
 public final class Subscription: AsyncSequence, Sendable {
     public typealias Element = Event
 
-    /// How many unread items `gaps` and `presence` each buffer. When a buffer is full, its oldest item is dropped.
+    /// The buffer size of the `gaps` and `presence` streams, in items. When a buffer is full, its oldest item is
+    /// dropped.
     private static let changeLimit = 1_000
 
     /// The topic or wildcard.
@@ -61,8 +62,8 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(inbox.cursors, of: topic) }
 
-    /// True if none of the messages that you asked for was missing on the node. The value is set when the subscription
-    /// starts, and again each time it resumes.
+    /// Whether the node still had all the messages that you asked for. The value is set when the subscription starts,
+    /// and again each time it resumes.
     public var isRecovered: Bool { inbox.isRecovered }
 
     /// How many of the messages that you asked for were no longer available. The value is set when the subscription
@@ -89,7 +90,7 @@ public final class Subscription: AsyncSequence, Sendable {
         do {
             _ = try await client.driver.call { .setPresence($0, topic: topic, state) }.value
         } catch let error as RoostError where error.code == .disconnected {
-            // The client has stored the state, and sends it again after it reconnects.
+            // Ignore the disconnect. The client has stored the presence state, and sends it again after it reconnects.
         }
     }
 

@@ -13,9 +13,9 @@ import Model
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
-    /// How late a firing may run: 30 s. Detecting a crash takes much less time, so the node that takes over can still
-    /// run the missed firings. The deduplication window is much longer, so a repeated firing is recognized as a
-    /// duplicate.
+    /// How late a scheduled action may still run: 30 s. That is long enough for another node to detect a crash and run
+    /// the missed actions. It is also well within the deduplication window, so a message published twice is recognized
+    /// as a duplicate.
     package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID
@@ -52,8 +52,8 @@ package struct Scheduler {
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
             let earliest = now - Self.misfireWindow
-            // If the clock was set back a long way, the time in `considered` is in the future. Ignore that time, or the
-            // schedule would not fire until the clock has caught up.
+            // Ignore the time of the last check if it is far in the future, which means that the clock was set back.
+            // Otherwise the schedule would not fire until the clock has caught up.
             let last = considered[schedule.id].flatMap { $0 > now + Self.misfireWindow ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
                 next[schedule.id] = schedule.action.isRetried ? last : max(now, last)
@@ -93,8 +93,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing that cannot run on time is postponed (true) or skipped (false). A firing cannot run on time if
-    /// it fails with a temporary error, or if the schedule's previous firing is still running.
+    /// Whether the action is tried again later if it cannot run on time. If false, it is skipped. An action cannot run
+    /// on time if it hits a temporary error, or if its previous execution is still running.
     package var isRetried: Bool {
         switch self {
         case .publish: true

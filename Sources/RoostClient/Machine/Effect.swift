@@ -54,8 +54,8 @@ package enum Delivery: Sendable {
 package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// The subscriber's cursor for a table is replaced with these offsets. They can be lower than before, if the client
-    /// has reconnected to a node that still lacks some row versions. That node sends those versions once it has them.
+    /// Replaces the subscriber's cursor for a table. The new offsets can be lower than the old ones if the client has
+    /// reconnected to a node that is behind. That node sends the missing row versions when it gets them.
     case replaced(topic: String, Offsets)
     /// These partitions are removed from the cursor.
     case removed(topic: String, partitions: [String])

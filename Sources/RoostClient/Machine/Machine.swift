@@ -12,8 +12,8 @@ package struct Machine {
         case setNodes([NodeURL])
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
-        /// Enqueues an ack for a message, or a reply to a request. `connection` is the connection on which the message
-        /// or request arrived. Its id is valid only there, so the ack or reply is never sent on another connection.
+        /// Enqueues an ack for a message, or a reply to a request. It is sent only on `connection`, where the message
+        /// or request arrived, because the id is not valid on any other connection.
         case ackOrReply(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, SubscriberID, topic: String, SubscriptionOptions)
         case unsubscribe(SubscriberID)
@@ -24,8 +24,8 @@ package struct Machine {
         case setPresence(CallID, topic: String, JSONValue)
         /// Drops a call whose task was cancelled.
         case cancel(CallID)
-        /// Sends a new token to the node. If the node refused the previous token and the client is therefore
-        /// disconnected, the client reconnects.
+        /// Sends a new token to the node. If the client was disconnected because its previous token was refused, it
+        /// reconnects.
         case authenticate(String?)
         /// Whether the client has a token provider.
         case canRenewToken(Bool)
@@ -87,9 +87,8 @@ package struct Machine {
     private static let pingInterval = Duration.seconds(15)
     /// The reconnect delay returns to its minimum once a connection has lasted this long.
     private static let backoffResetAfter = Duration.seconds(5)
-    /// The minimum time between token renewals. The client renews its token when the node warns that the token expires
-    /// soon. A short-lived token triggers this warning immediately, so without a minimum the client would renew in a
-    /// loop.
+    /// The minimum time between token renewals. The client renews its token when the node warns that it is about to
+    /// expire. A short-lived token triggers that warning immediately, which would cause an endless loop of renewals.
     private static let minRenewalInterval = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discoveryInterval = Duration.seconds(30)
@@ -113,7 +112,7 @@ package struct Machine {
     private var nodeIndex = 0
     private var url: NodeURL?
 
-    /// The session's data from the node; `nil` if there is no session.
+    /// The details of the session, as sent by the node; `nil` if there is no session.
     private var session: JSONView?
     private var isOpen = false
     private var isAuthenticating = false
@@ -375,8 +374,8 @@ package struct Machine {
 
     // MARK: The session
 
-    /// Resumes subscriptions and requests. Does nothing until the node has started the session and, if the client sent
-    /// a token, accepted that token.
+    /// Resumes subscriptions and requests if the session is ready. It is ready when the node has started it and has
+    /// accepted any token that the client sent.
     private mutating func startSession() {
         guard !context.isConnected, let session, !isAuthenticating else { return }
         if session["authenticateWithinMs"] != nil {
@@ -420,12 +419,11 @@ package struct Machine {
         }.view
     }
 
-    /// Handles an authentication failure: the node refused the token, or the token could not be fetched. A client with
-    /// a fixed token waits until the application sets a new one. A client with a token provider reconnects and fetches
-    /// another token.
+    /// Handles a token that was refused or could not be fetched. A client with a fixed token waits for the application
+    /// to set a new one. A client with a token provider reconnects and fetches another.
     ///
-    /// Pending calls fail, with one exception. If the token provider failed (`code` is 1006) and the client has been
-    /// connected before, the client treats the failure as an outage, and pending calls keep waiting.
+    /// Pending calls normally fail. They keep waiting if the provider fails (`code` is 1006) during a reconnect,
+    /// because that counts as a temporary outage.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { context.reportError(error) } else { failAllPending(error) }

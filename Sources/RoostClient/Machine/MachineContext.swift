@@ -2,8 +2,8 @@ import JSON
 
 /// The state that all parts of the state machine share: the time, the requests to the node, and the effects.
 struct MachineContext {
-    /// How many ids of its previous sessions the client remembers. After a reconnect, a topic's member list may still
-    /// show the client's old session. The client uses these ids to recognize and hide such entries.
+    /// How many ids of previous sessions the client remembers. After a reconnect, a topic's member list may still show
+    /// the client's old session. The ids let the client recognize and hide that entry.
     private static let maxPreviousSessions = 100
 
     var now = Duration.zero

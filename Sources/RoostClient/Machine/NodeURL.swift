@@ -101,8 +101,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let scope = Scope(url.host)
             return scope == .anywhere || scope == Scope(host) ? url : nil
         }
-        // If the client is connected to a private address that is not the address of any node, it is probably behind a
-        // load balancer. Return no URLs then, so that the client keeps using the load balancer.
+        // A private address that belongs to no node is probably a load balancer. If the client is connected to one,
+        // return no URLs, so that it keeps using the load balancer.
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

@@ -43,8 +43,8 @@ struct Request {
 ///    failing.
 /// 3. After `maxAttempts` failed attempts, the client gives up on the request.
 ///
-/// The search is shorter if the node's close code blames the client. In that case, each request in flight is sent alone
-/// on its next attempt. If the request was already being sent alone, the client gives up on it at once.
+/// A close code that blames the client speeds this up. Each request in flight goes straight to step 2, or to step 3 if
+/// it was already being sent alone.
 struct Outbox {
     /// The maximum number of requests in flight. Nodes refuse more than 10,000.
     static let maxInFlight = 1_000
@@ -87,8 +87,8 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func dequeue() -> Request? {
         guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
-        // A request that has failed repeatedly must be sent alone. If such a request is in flight, it is the only one,
-        // so checking the first in-flight request is enough.
+        // A request that has failed repeatedly must be sent alone. Checking the first in-flight request is enough,
+        // because such a request is never in flight with others.
         if let other = inFlight.first?.value,
             max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
         {

@@ -10,8 +10,8 @@ struct ServerSubscription {
     var presence = PresenceTracker()
     /// Whether a ``SubscriptionRequest`` for this subscription is in flight.
     var isBusy = false
-    /// The encoded options of the last subscribe request, or `nil` if the client is not subscribed on the node. The
-    /// client compares them with the current options to detect a change.
+    /// The encoded options of the last subscribe request, kept to detect changes. It is `nil` while the client is not
+    /// subscribed on the node.
     var sentOptions: [UInt8]?
     /// Whether an attempt to resume the subscription has failed and will be retried.
     var isRetryPending = false
@@ -30,7 +30,7 @@ struct SubscriptionRequest {
         case start(SubscriberID, isShared: Bool)
         /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
         case getNewestCursor(SubscriberID)
-        /// Subscribes again, from the earliest cursor of all subscribers.
+        /// Subscribes again, starting where the subscriber that is furthest behind left off.
         case resume
     }
 

@@ -61,11 +61,11 @@ struct Subscriber {
         cursors[topic, default: [:]].advance(to: cursor)
     }
 
-    /// Replaces the subscriber's cursor for a table with the cursor that the node returned when the subscription
-    /// resumed. If the topic is not a table, does nothing and returns false.
+    /// Replaces the subscriber's cursor for a table after a reconnect. If the topic is not a table, does nothing and
+    /// returns false.
     ///
-    /// The cursor can move back, because the new node may still lack row versions that the previous node already
-    /// delivered. The new node sends those versions once it has them.
+    /// The cursor moves back if the new node is behind the previous one. The new node sends the missing row versions
+    /// when it gets them.
     mutating func resetTableCursor(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         cursors[topic] = [:]
@@ -73,12 +73,10 @@ struct Subscriber {
         return true
     }
 
-    /// Records that a topic was deleted. The topic's cursor is kept for `deletedTopicTTL`, so that all nodes have time
-    /// to learn of the deletion. Without the cursor, a node that still has the topic would resend all of the topic's
-    /// messages.
+    /// Records that a topic was deleted, but keeps its cursor for `deletedTopicTTL`. Some nodes may not know of the
+    /// deletion yet, and without the cursor they would resend all of the topic's messages.
     ///
-    /// Also discards the cursors of topics that were deleted at least `deletedTopicTTL` ago, and returns one update for
-    /// each discarded cursor.
+    /// Also discards the expired cursors of topics that were deleted earlier, and returns one update for each.
     mutating func markTopicDeleted(_ topic: String, at now: Duration) -> [CursorUpdate] {
         guard let cursor = cursors[topic] else { return [] }
         deletedTopics.removeAll { $0.topic == topic }
@@ -103,8 +101,10 @@ struct Subscriber {
         case new(gap: Gap?, shouldDeliver: Bool)
     }
 
-    /// Advances the cursor past an event, and returns whether the event is new. `copies` records the messages that any
-    /// subscriber of this client has recently received, even if that subscriber has since ended.
+    /// Advances the cursor past an event, and returns whether the event is new.
+    ///
+    /// - Parameter copies: the messages recently received by all subscribers of this client, including those that have
+    ///   ended.
     mutating func recordEvent(_ event: Event, _ copies: inout RecentMessages<Copies>) -> EventStatus {
         if event.revision != nil {
             // For a table row, the node decides which version is current. The client therefore does not compare
@@ -127,17 +127,16 @@ struct Subscriber {
 
     /// Whether the same message has already arrived from another partition. If not, records the message.
     ///
-    /// A node can fail after it has delivered a message, but before it has replicated the message. The publisher then
-    /// resends the message to a second node. The second node has never seen the message, so only the client can detect
-    /// the duplicate.
+    /// Node A may deliver a message and crash before replicating it. The publisher then resends the message to node B.
+    /// B has never seen it, so only this client can detect the duplicate.
     private mutating func isDuplicate(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Bool {
         guard let digest = event.duplicateKey else { return false }
         let time = event.timestamp
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // The application may have stopped an earlier subscriber and passed its cursor to this one as `since`. If
-        // `since` is at or past a copy of this message, the application already got it from the earlier subscriber.
+        // The application may have got this message through an earlier subscription, and then resumed with that
+        // subscription's cursor (`since`). The message is a duplicate if that cursor covers any copy of it.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset
@@ -191,8 +190,8 @@ extension Event {
         hasher.combine(topic)
         hasher.combine(user)
         hasher.combine(messageID)
-        // If a node generated the message id, the id is unique. An id chosen by a client may be a simple counter, so in
-        // that case the hash also covers the message's content.
+        // A message id chosen by a client may not be unique, for example if it is a simple counter. So hash the
+        // message's content too. Ids generated by a node are always unique.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)

@@ -6,10 +6,10 @@ import JSON
 /// one *subscription* on the node. Two subscriptions *overlap* if they may match the same topic, such as `orders/new`
 /// and `orders/+`.
 ///
-/// A node keeps only one read position per topic and connection, even if several subscriptions match the topic. When a
-/// new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. Other
-/// subscribers could then miss messages. To prevent this, the client subscribes again from the earliest cursor of all
-/// subscribers. Each subscriber then skips the messages that it has already received.
+/// A node keeps one read position per topic and connection, shared by all subscribers. A new subscriber that starts
+/// from its own cursor moves that position, so the others could miss messages. To prevent this, the client then
+/// resubscribes from the earliest cursor of any subscriber. Each subscriber skips the messages that it has already
+/// received.
 struct Subscriptions {
     /// The maximum number of attempts to resume after a temporary error, for example if the node does not know the
     /// topic yet. The client tries twice per second.
@@ -32,12 +32,11 @@ struct Subscriptions {
     /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
     /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
-    /// Subscriptions that are waiting to be resumed. Overlapping subscriptions must resume one at a time: a node may
-    /// process concurrent requests in any order, and whichever it processes last sets the topic's read position.
+    /// Subscriptions that are waiting to be resumed. Those that can match the same topic resume one at a time, because
+    /// each request moves the topic's read position and the node may process requests in any order.
     private var queuedResumes: [String] = []
-    /// Subscriptions whose read position on the node may be wrong. A new subscriber that starts from its own cursor
-    /// moves this position for all the other subscribers too. The client ignores messages for these subscriptions until
-    /// it has subscribed again from the earliest cursor of all subscribers.
+    /// Subscriptions whose read position on the node may have been moved by another subscriber, one that started from
+    /// its own cursor. Their messages are ignored until the client has resubscribed from the correct position.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -81,7 +80,8 @@ struct Subscriptions {
         guard let subscriber = subscribers[id], !subscriber.isPaused else { return }
         subscribers[id]?.isPaused = true
         queuedSubscribers.removeAll { $0 == id }
-        // Keep a subscriber with presence subscribed. Unsubscribing would remove this client from the topic's members.
+        // Do not unsubscribe a subscriber that uses presence, because this client would then leave the topic's member
+        // list.
         if subscriber.options.presence || paused.contains(id) { return }
         subscribers[id]?.isLive = false
         paused.append(id)
@@ -112,8 +112,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // A subscriber that has a cursor is resumed together with its subscription, and needs no subscribe request of
-        // its own. Remove such subscribers from the queue.
+        // Take the subscribers that already have a cursor out of the queue. They need no request of their own, because
+        // resuming the shared subscription covers them.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {
@@ -185,8 +185,8 @@ struct Subscriptions {
         }
     }
 
-    /// Handles a node's notice that it has stopped sending a topic's messages. The notice applies both to a
-    /// subscription by name and to wildcard subscriptions that match the topic.
+    /// Handles a node's notice that it has stopped sending a topic's messages. This affects the subscription to that
+    /// topic and all wildcard subscriptions that match it.
     mutating func receivedUnsubscribed(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string else { return }
         let error = RoostError(frame)
@@ -291,8 +291,8 @@ struct Subscriptions {
         for id in subscriptions[topic]?.subscribers ?? [] { remove(id, error, &context) }
     }
 
-    /// Sends the waiting subscribe requests: first those that resume a subscription, then those for new subscribers. A
-    /// request keeps waiting while another subscription that may match the same topics has a request in flight.
+    /// Sends the queued subscribe requests, resumptions first. A request stays queued while another one that may affect
+    /// the same topics is in flight.
     private mutating func sendQueuedSubscribes(_ context: inout MachineContext) {
         guard context.isConnected else { return }
         for topic in queuedResumes where queuedResumes.contains(topic) { resume(topic, &context) }
@@ -315,9 +315,9 @@ struct Subscriptions {
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // A subscribe request without `since` could make the node skip messages that other subscribers still need,
-            // because they all share one read position. Instead, look up the topic's newest offsets and use them as
-            // this subscriber's cursor.
+            // All subscribers of a topic share one read position. Subscribing without `since` would move it to the end
+            // and skip messages that the others still need. So ask for the topic's newest offsets instead, and start
+            // this subscriber from there.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {
@@ -326,10 +326,10 @@ struct Subscriptions {
         }
     }
 
-    /// Resumes all subscriptions that may match the same topics as `topic`. Called after a subscriber has left.
+    /// Resubscribes to everything that may match the same topics as `topic`, after a subscriber has left.
     ///
-    /// These subscriptions share one read position on the node, and the subscriber that left may have moved it.
-    /// Resuming resets the position to the earliest cursor of the remaining subscribers.
+    /// That subscriber may have moved the read position that these subscriptions share on the node. Resubscribing sets
+    /// it to the earliest cursor of the remaining subscribers.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -338,8 +338,8 @@ struct Subscriptions {
         }
     }
 
-    /// Subscribes again. Compares the cursors of all subscribers that may receive the same messages, and starts from
-    /// the earliest.
+    /// Subscribes again. It starts from the earliest cursor among the subscribers that share these messages, so that
+    /// none of them misses any.
     private mutating func resume(_ topic: String, _ context: inout MachineContext) {
         subscriptions[topic]?.isRetryPending = false
         queuedResumes.removeAll { $0 == topic }
@@ -447,9 +447,9 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The response has one cursor for all subscribers, so its offsets may be wrong for this subscriber.
-                // Apply only the special offset `Offsets.complete` ("partition fully read"), which is valid for every
-                // subscriber.
+                // The response has one cursor for all subscribers, and this subscriber may be at a different position.
+                // So take only the entries that mark a partition as fully read (`Offsets.complete`). Those hold for
+                // every subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }
@@ -546,7 +546,8 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the subscriptions that may overlap a topic or wildcard, including the one for `topic` itself.
+    /// Returns the subscriptions that may match any of the same topics as `topic`, including its own. `topic` may be a
+    /// wildcard.
     private func overlapping(_ topic: String) -> [String] {
         let candidates: [String]
         let isWildcardTopic = isWildcard(topic)
@@ -561,7 +562,8 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the subscribers of all overlapping subscriptions, except subscribers that have no cursor yet.
+    /// Returns the subscribers that may receive the same messages as a subscriber to `topic`. Leaves out those that
+    /// have no cursor yet.
     private func overlappingSubscribers(_ topic: String) -> [SubscriberID] {
         overlapping(topic).flatMap { subscriptions[$0]?.subscribers ?? [] }.filter {
             subscribers[$0]?.hasCursor == true

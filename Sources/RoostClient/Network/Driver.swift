@@ -41,7 +41,7 @@ actor Driver {
     private var listeners: [Int: @Sendable (Notice) -> Void] = [:]
     private var connection: Connection?
     private var connectionCount = 0
-    /// The close futures of connections that are open or closing.
+    /// One future for each connection that is open or closing. It completes when that connection has closed.
     private var openConnections: [Int: EventLoopFuture<Void>] = [:]
     /// Completes when the last message has been written to the socket.
     private var written: EventLoopFuture<Void>?
@@ -123,7 +123,7 @@ actor Driver {
         }
     }
 
-    /// Closes the client. Returns the close futures of its connections.
+    /// Closes the client. Returns futures that complete when its connections have closed.
     func close() -> [EventLoopFuture<Void>] {
         step(.close)
         return Array(openConnections.values)
@@ -141,8 +141,8 @@ actor Driver {
 
     // MARK: The machine
 
-    /// Passes an input to the machine and executes the resulting effects. An effect may call this method again. That
-    /// nested call only enqueues its effects, and the outer call executes them.
+    /// Passes an input to the state machine and executes the resulting effects. If an effect calls this method again,
+    /// the new effects are queued and executed by the outer call.
     func step(_ input: Machine.Input? = nil) {
         let now = Duration.nanoseconds((NIODeadline.now() - start).nanoseconds)
         pendingEffects.append(contentsOf: machine.step(at: now, input))

@@ -1,7 +1,7 @@
 import NIOCore
 import Synchronization
 
-/// A subscription's queue of unread messages, and the cursor up to which the application has read.
+/// A subscription's queue of unread messages. It also tracks how far the application has read.
 package final class Inbox: Sendable {
     /// The limits of the queue: the number of items, and their total size in bytes. When either limit is reached,
     /// delivery pauses until the queue is half empty.
@@ -48,11 +48,12 @@ package final class Inbox: Sendable {
     /// Appends a message. Returns true if delivery must pause because the queue is full.
     package func put(_ event: Event) -> Bool { put(.event(event), size: event.json.view.range.count) }
 
-    /// Appends a gap. Returns true if delivery must pause because the queue is full.
+    /// Queues a notice of lost messages. Returns true if delivery must pause because the queue is full.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Appends a cursor update, which takes effect when all earlier items have been read. Returns true if delivery must
-    /// pause because the queue is full.
+    /// Queues a change of the cursor. It takes effect after the application has read all earlier items.
+    ///
+    /// - Returns: true if delivery must pause because the queue is full.
     package func put(_ update: CursorUpdate) -> Bool {
         let isApplied = state.withLock { state in
             if state.unread.isEmpty { state.cursors.apply(update) }

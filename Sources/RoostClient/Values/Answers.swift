@@ -12,7 +12,7 @@ public struct Published: Sendable {
     public var partition: String { json["partition"]?.string ?? "" }
     /// The message's number in its partition, starting at 1. It is 0 if there was no response.
     public var offset: UInt64 { json.view["offset"]?.unsigned ?? 0 }
-    /// The acknowledgement level that the message has reached.
+    /// How durably the message was stored when the node responded.
     public var acknowledgement: Acknowledgement { json["ack"]?.string.flatMap(Acknowledgement.init) ?? .unacknowledged }
 }
 
@@ -24,7 +24,7 @@ public enum Acknowledgement: String, Sendable, CaseIterable {
     case accepted
     /// The message is on the disk of a node.
     case stored
-    /// The message is on the disks of a majority of its replicas.
+    /// A majority of the nodes that replicate the message have it on disk.
     case replicated
 }
 
@@ -164,8 +164,8 @@ public enum Notice: Sendable {
     case disconnected(Disconnection)
     /// A subscription has lost messages.
     case gap(Gap)
-    /// The token is about to expire. This notice comes 30 seconds in advance and carries the expiry time. If there is a
-    /// token provider, the client calls the provider automatically.
+    /// The token expires within 30 seconds, at this time. If there is a token provider, the client fetches a new token
+    /// automatically.
     case expiring(Date)
     /// A background error: an error that was not caused by a particular call.
     case error(RoostError)

@@ -64,8 +64,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. It also covers the older partitions that the same node
-    /// wrote for the topic. (A node starts a new partition after each restart.)
+    /// A special offset that marks a partition as fully read. A node starts a new partition after each restart, and the
+    /// mark also applies to all of that node's earlier partitions in the topic.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -85,9 +85,10 @@ extension Offsets {
         }
     }
 
-    /// Whether marking the partition `last` as fully read also marks `partition` as fully read. This is the case if
-    /// both have the same node and the same topic generation, and `partition` is not newer than `last`. (A topic gets a
-    /// new generation when it is deleted and created again.)
+    /// Whether a "fully read" mark on the partition `last` also applies to `partition`.
+    ///
+    /// It does if the same node wrote both, and `partition` is not newer than `last`. The topic must not have been
+    /// deleted and created again in between.
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),
@@ -97,8 +98,8 @@ extension Offsets {
             && !lastPrefix.suffix(8).lexicographicallyPrecedes(partitionPrefix.suffix(8))
     }
 
-    /// A partition name starts with this many base64 characters. They encode the node's id and epoch. The epoch is a
-    /// number that increases with each restart.
+    /// The length of the base64 prefix of a partition name. The prefix encodes the node's id and its epoch, a number
+    /// that increases with each restart.
     private static let prefixLength = 22
 
     /// Decodes the node id and the epoch, 8 bytes each. The epoch increases with each restart of the node.

@@ -91,7 +91,7 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     /// The value of a number without a fraction; `nil` for other values.
     public var integer: Int? { view.integer.map(Int.init) }
 
-    /// The nearest `Double` to a number; `nil` for other types.
+    /// A JSON number, rounded to the nearest `Double`; `nil` for other types.
     public var double: Double? { view.double }
 
     /// The value of a boolean; `nil` for other types.
@@ -107,7 +107,6 @@ extension JSONValue: Equatable {
     public static func == (left: JSONValue, right: JSONValue) -> Bool { left.view.structurallyEquals(right.view) }
 }
 
-// Values can be written as literals.
 extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, ExpressibleByFloatLiteral,
     ExpressibleByBooleanLiteral, ExpressibleByNilLiteral, ExpressibleByArrayLiteral, ExpressibleByDictionaryLiteral
 {

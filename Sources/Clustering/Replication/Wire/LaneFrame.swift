@@ -22,8 +22,7 @@ package struct LaneFrame: Sendable {
     package var received: UInt64
     /// Acknowledges syncing: the number of the last frame from the other node whose records are all synced to disk.
     package var durable: UInt64
-    /// Flow control: how many more bytes the other node may send. The count starts after the frame whose number is in
-    /// `received`.
+    /// Flow control: how many bytes the other node may send after the last frame that was acknowledged as received.
     package var credit: UInt64
     package var items: [LaneItem]
 
@@ -39,8 +38,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. If so, the receiver can delay its acknowledgement, and
-    /// report the frame's arrival and its sync together.
+    /// Whether the frame contains only messages of disk topics. If so, the receiver can wait and acknowledge receipt
+    /// and sync to disk together.
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {

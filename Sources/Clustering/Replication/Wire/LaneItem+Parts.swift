@@ -5,10 +5,10 @@ import Model
 extension LaneItem {
     /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
-    /// The approximate size of one part in bytes, for lists of synced positions and of subscriber counts.
+    /// The approximate size in bytes at which lists of synced positions and of subscriber counts are split.
     ///
-    /// The size is large because splitting these lists can lose data. A peer keeps only the last part of the positions.
-    /// A peer with an older build also keeps only the last part of the counts.
+    /// It is large so that these lists are rarely split, because the receiver may not reassemble them. Every build
+    /// keeps only the last part of the positions, and older builds do the same with the counts.
     static let wholeBytes = 1_024 * 1_024
 
     /// The items that update the peer's copy of this node's interest (its subscribed filters) from version `base` to
@@ -21,8 +21,8 @@ extension LaneItem {
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // All parts except the last carry the old version. So if the peer confirms one of these parts, the new filters
-        // do not count as confirmed yet.
+        // Give the new version only to the last part. Otherwise, the confirmation of an earlier part would count for
+        // the whole update.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(
@@ -40,16 +40,16 @@ extension LaneItem {
         }
     }
 
-    /// The items that start a session. They contain the last positions that this node has synced, split into parts.
+    /// The items that start a session. They tell the peer how far this node has synced each writer's records.
     ///
-    /// The first part says which of the peer's own records this node has, so that the peer knows where to resume
-    /// pushing. As each part arrives, the peer also uses it to decide what to pull.
+    /// A long list is split into parts. The positions for the peer's own records come first, because the peer needs
+    /// them to resume sending. From each part, the peer also learns which records it can request from this node.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }
     }
 
-    /// The last synced position of every journal (the records of one process for one group of topics).
+    /// The items that tell the peer how far this node has synced each writer's records.
     static func vector(_ vector: VersionVector, to peer: NodeID) -> [LaneItem] {
         vector.parts(of: wholeBytes, startingWith: peer).map { .vector($0) }
     }

@@ -13,23 +13,22 @@ package enum LaneItem: Sendable {
     /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
     /// positions) differs from its own.
     case vector(VersionVector)
-    /// Requests the records that one process (the origin) wrote. For each slot (hash bucket of topics), `after` holds
-    /// the last position that the sender already has.
+    /// Requests the records that one process wrote. `after` says where to start: it holds the last position that the
+    /// requesting node already has, for each hash bucket of topics.
     case pull(Origin, after: [UInt64])
     /// Ends the answer to a `pull` request. If the receiver still lacks records, it asks again.
     case pulled(Origin)
-    /// A heartbeat. It tells the receiver what the sender has:
+    /// A heartbeat. When node A sends it to node B, it describes what A has:
     ///
-    /// - `digest` is a hash of the sender's synced positions. It leaves out records whose writer is still pushing to
-    ///   the sender.
-    /// - `interest` is the version of the sender's copy of the receiver's subscribed filters.
-    /// - `presence` is the version of the sender's copy of the receiver's presence set.
+    /// - `digest` is a hash of how far A has synced the records of exited or unreachable processes.
+    /// - `interest` is the version of A's copy of B's subscription filters.
+    /// - `presence` is the version of A's copy of B's presence list.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
-    /// Updates the receiver's copy of the sender's interest (its subscribed filters) from version `base` to `version`.
-    /// If `base` is 0, the item replaces the whole copy.
+    /// Tells the receiver how the sender's subscription filters changed from version `base` to `version`. If `base` is
+    /// 0, `added` is the complete list.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms that the sender has this version of the receiver's subscribed filters. Contains the high watermarks
-    /// (last offsets) of the memory topics that the sender now starts to forward.
+    /// Confirms that an update of subscription filters has been applied. Includes the latest offset of each memory
+    /// topic that is forwarded from now on.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A long list
     /// is split into several items. Every item after the first has one extra entry with a count of 0, which marks it as
@@ -102,10 +101,10 @@ extension Record {
         }
     }
 
-    /// Returns the record in the form for a peer that uses this version of the wire format.
+    /// Converts the record for a peer that uses the given version of the wire format.
     ///
-    /// Older versions cannot encode the owner in a change to a topic, so the owner is left out. The alternative is to
-    /// pause replication until the peer is upgraded, but then the peer would not learn of new permissions.
+    /// Older versions have no owner field in a topic change, so the owner is dropped. Holding the record back until the
+    /// peer is upgraded would be worse: the peer would miss all later permission changes.
     func readable(in version: UInt8) -> Record {
         guard version < WireVersions.ownersInChanges,
             case .topic(.changed(let name, let generation, let revision, let settings, _?)) = body

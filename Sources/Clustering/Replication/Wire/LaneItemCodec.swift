@@ -5,7 +5,7 @@ import Model
 extension LaneItem {
     /// Encodes the item in a version of the wire format that supports it.
     ///
-    /// - Parameter includesFormerRow: whether the record of a row's deletion carries the row's last value.
+    /// - Parameter includesFormerRow: whether to include the last value of a deleted table row.
     func encode(into writer: inout ByteWriter, version: UInt8, includesFormerRow: Bool = true) {
         switch self {
         case .start(let vector, let epoch):

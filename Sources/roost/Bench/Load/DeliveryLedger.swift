@@ -9,7 +9,7 @@ struct DeliveryLedger {
         var lost = 0
         /// Messages that were delivered more than once.
         var repeated = 0
-        /// Messages that were delivered after a later one of the same stream.
+        /// Messages that were delivered after a later message from the same publisher and topic.
         var outOfOrder = 0
         /// Unexpected messages. Either the receiver had not subscribed to the message's topic, or the message was never
         /// published.
@@ -27,8 +27,8 @@ struct DeliveryLedger {
 
     /// The number of published messages, by stream.
     private var published: [UInt32]
-    /// One ring buffer per stream, indexed by the low bits of the message number. Each entry holds two values: how many
-    /// subscribers still need the message, and when the message was scheduled to be published.
+    /// One ring buffer for each pair of publisher and topic, indexed by the low bits of the message number. Each entry
+    /// holds how many subscribers still need the message, and its scheduled publish time.
     private var open: [(remaining: Int32, since: UInt64)]
     private let ringBits: Int
 
@@ -51,8 +51,8 @@ struct DeliveryLedger {
         open = Array(repeating: (0, 0), count: plan.streams.count << ringBits)
     }
 
-    /// Returns the number for a stream's next message. Returns nil if that message's slot in the ring buffer still
-    /// belongs to an earlier message that is in flight.
+    /// Returns the number for the next message from one publisher to one topic. Returns nil if the ring buffer has no
+    /// room for it, because an earlier message is still in flight.
     func next(_ stream: Int) -> UInt32? {
         let number = published[stream]
         return open[ringIndex(stream, number)].remaining == 0 ? number : nil
