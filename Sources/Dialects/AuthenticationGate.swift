@@ -1,18 +1,17 @@
 import Broker
 import JSON
 
-/// Decides which messages a client may send before it authenticates: the authentication messages themselves, and a few
-/// harmless ones.
+/// Filters a client's messages until it has authenticated. Only authentication messages and a few harmless ones pass;
+/// all others are refused.
 ///
-/// Every other message is refused. The gate parses only a message's outer JSON object (the envelope). The envelope
-/// holds the message's type, and the `id` that the refusal must carry.
+/// The gate parses only the top level of a message's JSON, to find its type and the `id` to put in a refusal.
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480
     /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
-    /// The minimum number of bytes that each message counts towards ``totalLimit``. Even an empty message has a cost,
-    /// because it needs a reply.
+    /// Every message counts as at least this many bytes towards ``totalLimit``, because even an empty one needs a
+    /// reply.
     package static let minimumMessageCost = 64
     /// A gate that lets all messages pass. It is for protocols that check authentication themselves. The size limits
     /// still apply.
@@ -20,7 +19,7 @@ package struct AuthenticationGate: Sendable {
 
     /// The size limit in bytes of a message from a client that has not authenticated.
     package let byteLimit: Int
-    /// The key in the envelope that holds the message's type, such as `method`.
+    /// The name of the top-level JSON field that holds a message's type, such as `method`.
     private let key: StaticString
     /// The message types that are allowed before authentication.
     private let allowed: Set<String>
@@ -31,11 +30,11 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Checks a message from a client that has not authenticated. If the message is not allowed, returns a request that
-    /// makes the broker reply with `authenticationRequired`. Otherwise returns nil.
+    /// Checks a message from an unauthenticated client. For a forbidden message, returns a request that makes the
+    /// broker reply with `authenticationRequired`.
     ///
-    /// Also returns nil if the message is not a JSON object with a message type. The protocol handler then refuses that
-    /// message in the protocol's own format.
+    /// Returns nil if the message may pass. Malformed messages pass too, so that the protocol handler can refuse them
+    /// in its own format.
     func refusal(of text: [UInt8]) -> Request? {
         guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
             let type = fields[0]?.string,
@@ -51,11 +50,11 @@ package struct AuthenticationGate: Sendable {
 }
 
 extension Dialect {
-    /// Whether a client that sent no token in the upgrade request may authenticate with a message.
+    /// Whether a client may authenticate by sending a message, instead of putting a token in the upgrade request.
     package var authenticatesByMessage: Bool { authenticationGate != nil }
 
-    /// Translates a text message from a client that has not authenticated yet into steps for the connection.
-    /// If the gate does not allow the message, the only step is its refusal.
+    /// Like `steps(for:)`, but for a client that has not authenticated yet. Messages that the gate does not allow are
+    /// refused.
     package func stepsBeforeAuthentication(for text: [UInt8]) -> [DialectStep] {
         if let refusal = authenticationGate?.refusal(of: text) { return [.request(refusal)] }
         return steps(for: text)

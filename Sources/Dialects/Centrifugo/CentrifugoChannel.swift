@@ -14,8 +14,7 @@ struct CentrifugoChannel {
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
-    /// Whether the name has no namespace and does not restrict the users. Such a name looks like an ordinary topic
-    /// name.
+    /// Whether the name looks like an ordinary topic name: it has no namespace, no private prefix and no user list.
     private let isPlain: Bool
 
     /// The maximum length of a name in bytes.
@@ -95,11 +94,11 @@ struct CentrifugoChannel {
         return options.contains(client) || isSubscribed && options.contains(subscriber)
     }
 
-    /// Returns the settings for the channel's topic. The topic is created when the channel is first used.
+    /// Returns the settings with which the channel's topic is created on first use.
     ///
     /// - Parameters:
-    ///   - isOwnedByUser: whether the user who first uses the channel becomes the topic's owner. Pass true only if the
-    ///     user's role allows creating topics, because an owner can deny access to other users.
+    ///   - isOwnedByUser: whether the first user of the channel becomes the topic's owner. An owner can lock out other
+    ///     users, so pass true only if the user's role may create topics.
     ///   - isNamedByBackend: whether the channel's name comes from a token or from the server API.
     func topicDefaults(isOwnedByUser: Bool, isNamedByBackend: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
@@ -107,8 +106,8 @@ struct CentrifugoChannel {
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // If a client chose a plain name, leave the permissions at the node's default. Another application may be about
-        // to use the same name for a private topic, and the standard permissions would let the client read that topic.
+        // If a client chose a name that looks like an ordinary topic, keep the node's default permissions. Otherwise a
+        // client could create a topic that another application plans to use privately, and read its messages.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

@@ -41,7 +41,7 @@ enum CentrifugoQuery {
             guard numbered.page.number != nil else { throw CentrifugoError(.unrecoverablePosition) }
             let messages = numbered.page.messages
             return Self.history(isReversed ? messages.reversed() : messages, newest: numbered.newest)
-        // A channel that nobody has used has no topic yet.
+        // The topic is created on first use, so an unknown topic just means an empty history.
         case (.history(let since, _, _), .refused(.topicUnknown)):
             guard since?.epoch.isEmpty ?? true else { throw CentrifugoError(.unrecoverablePosition) }
             return Self.history([], newest: nil)
@@ -75,14 +75,14 @@ enum CentrifugoQuery {
     }
 }
 
-/// A client's position in a channel. In Centrifugo's protocol, a position is an offset and an epoch. If the epoch comes
-/// from a Roost node, the position can be converted to a ``Bookmark``.
+/// A client's position in a channel's history, as Centrifugo's protocol expresses it: an offset and an epoch. It is the
+/// counterpart of Roost's ``Bookmark``.
 struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// This position as the start of a history read. If `epoch` is empty, this node's epoch is assumed. Returns nil if
-    /// `epoch` was not issued by a Roost node.
+    /// The point at which to start reading the history, or nil if `epoch` is not a valid Roost epoch. An empty `epoch`
+    /// stands for this node's epoch.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

@@ -10,8 +10,8 @@ package struct CentrifugoSettings: Sendable {
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
-    /// The topic prefixes of Pusher apps. A namespace's options never give a Centrifugo client access to topics with
-    /// these prefixes.
+    /// The topic prefixes of Pusher apps. Centrifugo clients cannot access these topics through a namespace's `allow_…`
+    /// options.
     package var reservedPrefixes: [String] = []
     /// The prefix of personal channels; nil disables them. Each user is subscribed to the channel whose name is this
     /// prefix followed by the user's name.
@@ -25,28 +25,27 @@ package struct CentrifugoSettings: Sendable {
     package var pingInterval = Duration.seconds(25)
     /// How long a client has to answer a ping. Must be less than ``pingInterval``.
     package var pongTimeout = Duration.seconds(8)
-    /// How long a connection stays open after its token has expired. This time is needed because clients refresh a
-    /// token only after it has expired.
+    /// How long a connection stays open after its token has expired. Clients wait for the expiry before they refresh a
+    /// token, so they need this grace period.
     package var connectionGrace = Duration.seconds(25)
     /// The minimum time for which a subscription continues after its token has expired.
     package var subscriptionGrace = Duration.seconds(25)
     /// How durably a message must be stored before its publish is answered. Applies to channels with history.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The user name under which the server API publishes. This user also owns the topic of a channel, unless the
-    /// channel's first user becomes the owner.
+    /// The user name under which the server API publishes. It is also the default owner of the topics that are created
+    /// for channels.
     ///
-    /// If a user's name starts with `$`, the broker detects duplicates of the user's messages by message id, and does
-    /// not compare their content. Centrifugo's `idempotency_key` requires this behavior.
+    /// The leading `$` makes the broker detect duplicates by message id alone, without comparing their content.
+    /// Centrifugo's `idempotency_key` requires this.
     package static let serverUser = "$centrifugo"
 
     package init() {}
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The topic name prefixes that are reserved for ``serverUser``, such as `chat:` for the namespace `chat`. That
-    /// user owns every topic with such a prefix, no matter who creates the topic. Channels without a namespace have no
-    /// prefix, so their names cannot be reserved.
+    /// The topic prefixes of the configured namespaces, such as `chat:` for the namespace `chat`. Every topic with one
+    /// of these prefixes is owned by ``serverUser``, no matter who creates it.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {
@@ -59,10 +58,11 @@ package struct CentrifugoSettings: Sendable {
 /// The options of the channels in one namespace.
 package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
-    /// How much history is kept; nil to keep no history. If the ``Retention`` sets no limits, the node's default
-    /// retention applies.
+    /// The limits of a channel's history; nil disables history. A ``Retention`` without limits selects the node's
+    /// default retention.
     package var history: Retention?
-    /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
+    /// Whether a reconnecting client gets only the newest message instead of all that it missed (`force_recovery_mode:
+    /// cache`).
     package var recoversNewestOnly = false
 
     /// The raw values are the keys in Centrifugo's configuration.
@@ -110,10 +110,11 @@ package struct CentrifugoNamespace: Sendable {
 package protocol CentrifugoAuthority: AnyObject, Sendable {
     var settings: CentrifugoSettings { get }
 
-    /// Verifies a token's signature, audience and issuer. Returns its claims as JSON; nil if the node runs without
-    /// authentication and ignores the token.
+    /// Verifies a token's signature, audience and issuer, and returns its claims as JSON. Returns nil if authentication
+    /// is turned off on this node.
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]?
 
-    /// Returns the principal for the claims of a connection token, or for a client without a token.
+    /// Returns the client's identity and permissions. `claims` are those of its connection token, or nil if it sent no
+    /// token.
     func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal
 }

@@ -13,7 +13,7 @@ struct CentrifugoToken {
     /// The channels to which the server subscribes the client when it connects. Only a connection token has them.
     let subscriptions: [(channel: String, grant: CentrifugoGrant)]
 
-    /// Verifies a token. Returns nil if the token is empty, or if the node ignores it.
+    /// Verifies a token. Returns nil if the token is empty or authentication is turned off on this node.
     static func verify(
         _ text: String, isForSubscription: Bool, by authority: any CentrifugoAuthority, at now: WallTime
     ) throws(Refusal) -> CentrifugoToken? {
@@ -35,12 +35,12 @@ struct CentrifugoToken {
     }
 }
 
-/// The settings that the application chooses when it authorizes a subscription or a connection. The application passes
-/// them in a token or in a server API call.
+/// The settings for one subscription or connection. The application's backend supplies them in a token or a server API
+/// call.
 struct CentrifugoGrant {
     /// Information about this client that other clients can see.
     var info: CentrifugoData?
-    /// Sent to the client when it is subscribed.
+    /// Data that the client receives when its subscription starts.
     var data: CentrifugoData?
     var expiry: WallTime?
     /// Options that differ from those of the namespace.

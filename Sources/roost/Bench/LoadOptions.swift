@@ -85,8 +85,7 @@ struct LoadOptions: ParsableArguments {
             messageSize: size, atOnce: atOnce, timeout: .seconds(timeout))
     }
 
-    /// Prints the report. Throws if messages were lost, repeated or out of order. The process then exits with status
-    /// 65.
+    /// Prints the report. If messages were lost, repeated or out of order, throws an error with exit status 65.
     func conclude(_ report: LoadReport) throws(CommandFailure) {
         if client.json {
             writeLine(report.json)
@@ -120,6 +119,6 @@ struct PacingOptions: ParsableArguments {
 
     var pacing: LoadPacing { rate.map(LoadPacing.rate) ?? .window(inFlight) }
 
-    /// The pacing as text for the report.
+    /// A description of the publish rate or window, for the report.
     var words: String { rate.map { "\($0) a second" } ?? "\(inFlight) in flight" }
 }

@@ -40,8 +40,7 @@ struct ClientOptions: ParsableArguments {
         return addresses
     }
 
-    /// Returns another cluster member's client-facing address. The result is a TLS address if the first configured
-    /// address uses TLS.
+    /// Returns the address at which clients connect to `member`. It uses TLS if the user's first address does.
     func address(of member: JSONView) throws(CommandFailure) -> ServerAddress {
         let first = try addresses()[0]
         let hostPort = member[first.isSecure ? "tlsListen" : "listen"]?.string

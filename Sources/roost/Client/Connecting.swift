@@ -2,10 +2,9 @@ import RoostClient
 
 /// When a command stops trying to connect.
 enum RetryPolicy {
-    /// Stop as soon as none of the addresses is reachable, even if the command was connected before.
+    /// Stop whenever no node is reachable, even after an earlier successful connection.
     case untilUnreachable
-    /// Stop if none of the addresses is reachable at the start. After the first successful connection, keep retrying
-    /// until the nodes come back.
+    /// Stop if no node is reachable at the start. After one successful connection, retry forever.
     case untilConnected
 }
 
@@ -97,7 +96,7 @@ private func watch(
 }
 
 extension Disconnection {
-    /// Whether the connection that ended was a connection to `other`.
+    /// Whether the connection that ended was to the address `other`.
     fileprivate func isOf(_ other: ServerAddress) -> Bool {
         (try? NodeURL(other.description)).map { "\($0)" == address } ?? false
     }

@@ -2,8 +2,10 @@ import JSON
 
 /// Selects the nodes that a command queries over REST.
 enum NodeClients {
-    /// If `all` is true, returns one client per live node, together with the node's name. Otherwise returns a single
-    /// client, which uses the first address that responds; the node name is then empty.
+    /// Returns the REST clients to query.
+    ///
+    /// With `all`, there is one client per live node, paired with the node's name. Without `all`, there is a single
+    /// client with an empty name; it uses the first address that responds.
     static func of(_ client: ClientOptions, all: Bool) async throws -> [(node: String, rest: RESTClient)] {
         let first = try RESTClient(client)
         guard all else { return [("", first)] }

@@ -16,8 +16,8 @@ struct NodeMetrics: Sendable {
         self.samples = samples
     }
 
-    /// Returns the value of each series of a metric. If `label` is given, such as `id="7"`, returns only the values of
-    /// the series with that label.
+    /// Returns one value for each time series of a metric. `label`, such as `id="7"`, selects only the series with that
+    /// label.
     func values(_ name: String, _ label: String = "") -> [Double] {
         (samples[name[...]] ?? []).filter { label.isEmpty || $0.labels.contains(label) }.map(\.value)
     }
@@ -34,8 +34,8 @@ struct NodeMetrics: Sendable {
     }
 }
 
-/// Runs `body` and throws if it takes longer than `limit`. A node whose process is suspended still accepts connections
-/// but never responds, so a request without a timeout would hang.
+/// Runs `body` and throws if it takes longer than `limit`. Without this timeout, a request to a suspended node would
+/// hang: the node still accepts connections but never responds.
 func answer<Value: Sendable>(
     within limit: Duration, _ body: @escaping @Sendable () async throws -> Value
 ) async throws -> Value {

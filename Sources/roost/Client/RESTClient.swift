@@ -16,7 +16,7 @@ struct RESTClient {
         self.token = token
     }
 
-    /// Why the first node is not ready; nil if it is ready.
+    /// Asks the first node whether it is ready. Returns nil if it is, or else the reason why not.
     func unreadiness() async throws(CommandFailure) -> String? {
         let (status, bytes) = try await exchange(addresses[0], .GET, "/readyz", nil)
         if status == 200 { return nil }
@@ -146,8 +146,8 @@ struct RESTClient {
         let request = head
         do {
             return try await channel.executeThenClose { inbound, outbound in
-                // Write the whole request in one call. The server may respond and close the connection as soon as it
-                // has the last byte. A separate write for `.end` would then fail.
+                // Write the whole request, including `.end`, in one call. The server may respond and close the
+                // connection as soon as it has the last byte, and a later write would fail.
                 var parts = [HTTPClientRequestPart.head(request)]
                 if let body { parts.append(.body(.byteBuffer(ByteBuffer(bytes: body)))) }
                 parts.append(.end(nil))

@@ -40,7 +40,6 @@ struct ServerAddress: Equatable, Sendable, CustomStringConvertible {
 }
 
 extension String {
-    /// The first occurrence of a substring.
     fileprivate func range(of text: String) -> Range<Index>? {
         var start = startIndex
         while start < endIndex {

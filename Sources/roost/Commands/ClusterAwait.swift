@@ -42,9 +42,8 @@ private struct CatchingUp {
     /// The minimum number of members to wait for. A node that has just started lists only itself as a member, so
     /// without this minimum the check could succeed too early.
     let fewest: Int
-    /// The position that every member must reach in each journal (sequence of records). The targets are set once, when
-    /// all members have answered for the first time. Each target is the highest synced position that any member
-    /// reported.
+    /// The position that every member must reach, for each replicated log. It is the highest position that any member
+    /// had synced when the check first reached them all, and it never changes afterwards.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }
@@ -59,8 +58,8 @@ private struct CatchingUp {
                 guard state == "alive" else { return "\(name) is \(state)" }
                 let address = try client.address(of: member)
                 let rest = RESTClient(addresses: [address], token: client.bearer)
-                // Accept a drained node even though it is not ready. It still replicates, and it is normal for a node
-                // to be drained before an operator stops it.
+                // A drained node reports "not ready", but it still replicates, so do not wait for it to become ready.
+                // Operators often drain a node before they stop it.
                 if let reason = try await rest.unreadiness(), reason != OperatorDrain.reason {
                     return "\(name) is not ready: \(reason)"
                 }

@@ -150,7 +150,7 @@ struct ClusterCommand: AsyncParsableCommand {
         }
     }
 
-    /// Returns a client for an action that must not fail over to another node. Throws if several addresses were given.
+    /// Returns a client for a command that is meant for one specific node. Throws if the user gave several addresses.
     private static func oneNode(_ client: ClientOptions, _ meaning: String) throws(CommandFailure) -> RESTClient {
         guard try client.addresses().count == 1 else { throw .configuration("give exactly one --url: \(meaning)") }
         return try RESTClient(client)

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Runtime
 
-/// The flags of `roost serve` for the section `limits` of the configuration.
+/// The `roost serve` flags that override the `limits` section of the configuration.
 struct LimitFlags: ParsableArguments {
     @Option(help: ArgumentHelp("Maximum size of a message. (default: 1048576)", valueName: "bytes"))
     var limitsMessageBytes: String?

@@ -77,15 +77,15 @@ struct PublishCommand: AsyncParsableCommand {
     }
 }
 
-/// The messages to publish: a single one, or the lines of standard input. A thread reads the lines, and pauses while
-/// too many messages are unacknowledged.
+/// Supplies the messages to publish: either a single message or the lines of standard input. Reading pauses while too
+/// many messages are unacknowledged.
 final class InputLines: Sendable {
     let stream: AsyncThrowingStream<String, any Error>
     private let semaphore: DispatchSemaphore
 
     init(_ single: String?, window: Int) {
-        // Create the semaphore with the value 0, and then raise it to `window`. Dispatch does not allow a semaphore to
-        // be freed while its value is below its initial value.
+        // Start at 0 and signal `window` times. Dispatch crashes if a semaphore is freed while its value is below the
+        // initial value.
         let semaphore = DispatchSemaphore(value: 0)
         for _ in 0..<window { semaphore.signal() }
         self.semaphore = semaphore
@@ -114,7 +114,7 @@ final class InputLines: Sendable {
         }.start()
     }
 
-    /// Allows another line to be sent.
+    /// Records an acknowledgement, which allows one more line to be sent.
     func acknowledged() { semaphore.signal() }
 }
 

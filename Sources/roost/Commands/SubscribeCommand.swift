@@ -45,7 +45,7 @@ struct SubscribeCommand: AsyncParsableCommand {
                 for (index, topic) in topics.enumerated() {
                     group.addTask { try await follow(topic, after: topics[..<index], with: roost, progress) }
                 }
-                // Wait until one of the tasks ends. A task ends when the requested number of messages has been written.
+                // Stop as soon as one subscription has ended. That happens when `--count` messages have been printed.
                 _ = try await group.next()
                 group.cancelAll()
             }
@@ -66,10 +66,11 @@ struct SubscribeCommand: AsyncParsableCommand {
         }
         defer { gaps.cancel() }
         for try await event in subscription {
-            // Skip the message if an earlier filter also matches it. That filter's subscription prints it.
+            // Print each message only once: if several filters match it, the subscription for the first filter prints
+            // it.
             if others.contains(where: { topicMatches($0, event.topic) }) { continue }
-            // If `--count` has been reached, stop without acknowledging the message. It then goes to another group
-            // member.
+            // If `--count` has been reached, stop without acknowledging the message, so that another member of the
+            // queue group receives it.
             guard progress.write({ write(event) }) else { return }
             if ack { try await acknowledge(event, of: subscription) }
             if progress.isFinished { return }
@@ -80,7 +81,8 @@ struct SubscribeCommand: AsyncParsableCommand {
         do {
             try await subscription.acknowledge(event)
         } catch let error as RoostError where error.code == .disconnected {
-            // Ignore the error. The connection was lost, so the unacknowledged message may go to another group member.
+            // The connection was lost, so the message stays unacknowledged. Ignore the error: the broker can deliver
+            // the message to another member of the queue group.
         }
     }
 
@@ -106,8 +108,8 @@ struct SubscribeCommand: AsyncParsableCommand {
 
         var isFinished: Bool { remaining.withLock { $0 == 0 } }
 
-        /// Calls `body` to write a message, and counts the message. Returns false without calling `body` if `--count`
-        /// has already been reached.
+        /// Calls `body` to print one message, and counts it towards `--count`. If that count has already been reached,
+        /// does nothing and returns false.
         func write(_ body: () -> Void) -> Bool {
             remaining.withLock { remaining in
                 guard remaining != 0 else { return false }

@@ -203,8 +203,8 @@ struct TopicsCommand: AsyncParsableCommand {
         func run() async throws {
             let rest = try RESTClient(client)
             let letters = try await rest.call(.GET, "/api/v1/topics/\(pathSegment("$dead/" + name))")
-            // Count the dead letters once, at the start. A retried message that fails again becomes a new dead letter,
-            // and this loop must not retry it again.
+            // Retry only the dead letters that exist now. A message that fails again becomes a new dead letter, so
+            // without this limit the loop might never end.
             let all = letters["messages"]?.unsigned ?? 0
             var (done, since): (UInt64, String) = (0, "beginning")
             while done < all {

@@ -49,8 +49,8 @@ struct TraceCommand: AsyncParsableCommand {
     }
 }
 
-/// Formats a trace event as a line of text. The line shows the time, the last 8 characters of the message id, what
-/// happened, and which client or node was affected. Returns nil for events that the text output omits.
+/// Formats a trace event as one line: the time, the last 8 characters of the message id, what happened, and the
+/// affected client or node. Returns nil if the event should not be printed.
 private func line(for event: JSONView, isFollowing: Bool) -> String? {
     func text(_ name: String) -> String { event[name]?.string ?? "" }
     func column(_ word: String) -> String { word + String(repeating: " ", count: max(1, 14 - word.count)) }
@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // Print nothing when a message arrives at a node. Only a failure to arrive is worth a line.
+    // Reaching a node is the normal case, so print only the failures.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

@@ -7,7 +7,7 @@ struct ClusterChecks: Sendable {
     private let nodes: [Node]
     private let token: String?
 
-    /// The check warns about a member that is more than this many records behind.
+    /// The replication lag, in records, above which the check warns about a member.
     private static let lagLimit = 10_000.0
     /// The largest accepted difference between two members' clocks, in seconds. Clock skew makes messages appear in the
     /// wrong order.
@@ -19,7 +19,7 @@ struct ClusterChecks: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether this member has a replication connection to the node that supplied the member list.
+        /// Whether the first node that we queried has a replication connection to this member.
         let isConnected: Bool
         let address: ServerAddress?
         /// Why this member does not accept messages; nil if it accepts them.
@@ -27,7 +27,7 @@ struct ClusterChecks: Sendable {
         /// Why this member could not be queried.
         var failure: String?
         var metrics: NodeMetrics?
-        /// Lower and upper bounds on how far this member's clock is ahead of the local clock, in seconds.
+        /// How far this member's clock is ahead of ours, in seconds. It is a range because of the network delay.
         var lead: ClosedRange<Double>?
     }
 
@@ -41,8 +41,8 @@ struct ClusterChecks: Sendable {
         let members = (status["members"]?.elements() ?? []).filter { $0["state"]?.string != "left" }
         let found = members.map { member in
             let id = member["id"]?.string ?? ""
-            // For the node that returned the member list, keep using the address that the user gave. The node's
-            // advertised address may be different.
+            // We have already reached one node at the address that the user gave. Keep using that address for it,
+            // because its advertised address may be unreachable from here.
             let isFirst = id == status["node"]?["id"]?.string
             return Node(
                 name: member["name"]?.string ?? "?", id: id, state: member["state"]?.string ?? "?",
@@ -226,7 +226,7 @@ extension ClusterChecks.Node {
                 return (NodeMetrics(text), begin, secondsSince1970())
             }
             node.metrics = metrics
-            // The member read its clock at some point between our request and its response.
+            // The member read its clock at some time between `begin` and `end`, which bounds the clock offset.
             node.lead = metrics.values("roost_clock_seconds").first.map { $0 - end...$0 - begin }
         } catch {
             node.failure = (error as? CommandFailure)?.sentence ?? "\(error)"

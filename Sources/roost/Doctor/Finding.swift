@@ -52,6 +52,6 @@ struct Finding: Sendable {
 }
 
 extension String {
-    /// Appends spaces until the string is `width` characters long. Always appends at least one space.
+    /// Pads the string with spaces to `width` characters. Adds one space even if the string is already that long.
     func padded(to width: Int) -> String { self + String(repeating: " ", count: max(1, width - count)) }
 }

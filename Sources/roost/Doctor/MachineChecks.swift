@@ -6,7 +6,7 @@ import Runtime
 /// Checks whether this machine is suitable for a node.
 struct MachineChecks {
     let configuration: NodeConfiguration
-    /// The id of the process that is using the data directory or used it last. It is read from the lock file.
+    /// The process id in the data directory's lock file. That process may have exited since.
     private let node: Int32?
 
     init(_ configuration: NodeConfiguration) {
@@ -218,7 +218,7 @@ struct MachineChecks {
 }
 
 extension Finding {
-    /// A finding about free space: a warning above 90 % usage, a problem above 98 %.
+    /// Rates how full a resource is: a warning above 90 % usage, a problem above 98 %.
     static func fullness(_ check: String, free: Double, of size: Double, _ message: String, _ remedy: String) -> Finding
     {
         guard free < size / 10 else { return .ok(check, message) }

@@ -2,12 +2,13 @@ import CEpoll
 import Glibc
 import Model
 
-/// Whether a node can listen at an address. If the port is taken, also tells which process has it (`proc_pid_net(5)`).
+/// Whether a node can listen at an address, and which process holds the port if it is taken (`proc_pid_net(5)`).
 enum PortState: Sendable {
     case free
     /// The port is in use. The owner is nil if the system does not identify the process.
     case taken(PortOwner?)
-    /// Listening at the address is impossible for a reason other than a port in use, such as an unknown host name.
+    /// The socket cannot be created or bound, for example because the host name is unknown. A port in use is reported
+    /// as `taken` instead.
     case impossible(String)
 
     /// Tries to bind a socket to the address, and then closes the socket.

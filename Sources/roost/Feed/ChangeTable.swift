@@ -44,8 +44,8 @@ struct ChangeTable {
             return
                 "INSERT INTO \(Self.name) (\"table\", \(names)) SELECT \(SQLiteFile.literal(table.name)), \(values)\(condition);"
         }
-        // If an update changes the primary key, the trigger records both keys. The feed then publishes a deletion for
-        // the old key and a row for the new key.
+        // An update that changes the primary key counts as two changes: the old key is deleted, and the new key is
+        // inserted.
         let hasMoved = " WHERE NOT (" + keys.map { "OLD.\($0) IS NEW.\($0)" }.joined(separator: " AND ") + ")"
         let body =
             switch event {
@@ -95,7 +95,8 @@ struct ChangeTable {
         }
     }
 
-    /// The feed's id in this database.
+    /// A random id that was generated for this database when the triggers were first installed. It is part of every
+    /// message id.
     var id: String {
         get throws(CommandFailure) { try file.rows("SELECT id FROM \(Self.identity)").first?[0].text ?? "" }
     }

@@ -11,8 +11,8 @@ struct FedTable: Equatable, Sendable {
     /// The maximum number of key columns.
     static let keyLimit = 8
 
-    /// Returns the tables that can be published. Also returns the tables that cannot be published, each with the
-    /// reason.
+    /// Splits the database's tables into those that can be published and those that cannot, with a reason for each of
+    /// the latter.
     ///
     /// - Parameter wanted: the names of the tables to include; nil for all.
     static func all(

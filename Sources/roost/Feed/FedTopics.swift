@@ -1,7 +1,7 @@
 import JSON
 import Model
 
-/// Creates the topics that the feed publishes to. Also reads their rows, so that the feed can compare them with the
+/// Manages the topics that mirror the database tables: creates them, and reads their rows for comparison with the
 /// database.
 struct FedTopics: Sendable {
     let client: RESTClient
@@ -28,8 +28,8 @@ struct FedTopics: Sendable {
         }
     }
 
-    /// Reads a topic and returns the hash of each row's JSON, by row key. The probability that two different rows have
-    /// the same hash is 2⁻⁶⁴.
+    /// Reads a topic and returns a hash of each row, indexed by the row's key. The chance of a hash collision is 2⁻⁶⁴
+    /// per comparison.
     func rows(of topic: TopicName) async throws(CommandFailure) -> [String: Int] {
         var rows: [String: Int] = [:]
         var since = "beginning"

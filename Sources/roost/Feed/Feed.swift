@@ -2,12 +2,11 @@ import Model
 
 /// Publishes each table of a SQLite database to a topic, and keeps the topics up to date.
 ///
-/// The topics themselves are the only lasting record of what has been published. At each start, and after a schema
-/// change, the feed compares each table with its topic and publishes the differences. So nothing is lost or published
-/// twice, even if the database changed while the feed was stopped.
+/// At each start, and after a schema change, the feed compares each table with its topic and publishes the differences.
+/// This also catches any changes that were made while the feed was stopped.
 ///
-/// Triggers record later changes in the ``ChangeTable``. For each entry, the feed publishes the changed row, waits for
-/// the node's acknowledgement, and then deletes the entry.
+/// After that, triggers record every change in the ``ChangeTable``. For each entry, the feed publishes the changed row,
+/// waits for the node's acknowledgement, and then deletes the entry.
 final class Feed {
     private let file: SQLiteFile
     private let changes: ChangeTable
@@ -15,17 +14,20 @@ final class Feed {
     private let publisher: FeedPublisher
     private let plan: Plan
     private var tables: [String: FedTable] = [:]
-    /// SQLite's schema version at two points in time. `schema` is the value when the feed last read the table
-    /// definitions. `comparedSchema` is the value when the feed last finished comparing all tables with their topics.
-    /// If the database reports a version other than `comparedSchema`, the feed compares the tables again.
+    /// SQLite's schema version, used to detect schema changes.
+    ///
+    /// - `schema`: the version when the table definitions were last read.
+    /// - `comparedSchema`: the version when all tables were last compared with their topics.
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the newest change number that existed when the feed last compared the table with its topic. That
-    /// comparison published all of the table's changes up to this number.
+    /// For each table, the sequence number of the latest change when the table was last compared with its topic.
+    /// Changes up to this number are already published.
     private var comparedThrough: [String: Int64] = [:]
-    /// For each row, the change number up to which its changes are already published. The feed always publishes a row's
-    /// current value, so handling change 5 also publishes a change 9 to the same row. It then skips change 9.
+    /// For each row, the sequence number up to which its changes are already published.
+    ///
+    /// Example: changes 5 and 9 affect the same row. For change 5, the feed publishes the row's current value, which
+    /// already includes change 9. It can therefore skip change 9.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.
@@ -36,7 +38,7 @@ final class Feed {
         var installs: Bool
     }
 
-    /// The maximum number of changes per round.
+    /// The maximum number of changes that are published at a time.
     private static let batch = 1_000
 
     init(file: SQLiteFile, plan: Plan, topics: FedTopics, publisher: FeedPublisher) {
@@ -68,13 +70,14 @@ final class Feed {
             try await publish(ended.map { row(table.topic, $0, nil, newest) })
             count += ended.count
         }
-        // Delete the changes that were recorded before the comparison began. The comparison has published them.
+        // The comparison has published everything that changed before it began, so delete those change entries.
         try changes.deleteChanges(through: newest)
         comparedSchema = schema
         return count
     }
 
-    /// Reads the schema, and installs missing triggers if that is allowed. Returns the tables that no longer exist.
+    /// Reads the schema and, with `--install`, adds missing triggers. Returns the tables that have disappeared since
+    /// the last call.
     private func prepareTables() throws(CommandFailure) -> [FedTable] {
         let found = try FedTable.all(in: file, wanted: plan.tables, prefix: plan.prefix)
         for (name, reason) in found.refused {
@@ -128,8 +131,7 @@ final class Feed {
     // MARK: Following
 
     private func followChanges() async throws(CommandFailure) -> Int {
-        // Read the change entries and the rows in one transaction. Each row's value then reflects every entry that was
-        // read.
+        // Use one transaction, so that the list of changes and the row values come from the same snapshot.
         let (last, newest, read, rows) = try file.transaction {
             () throws(CommandFailure) -> (Int64, Int64, [RowKey], [FedRow]) in
             let batch = try changes.changes(atMost: Self.batch)

@@ -21,8 +21,8 @@ struct FeedPublisher: Sendable {
     /// The maximum size of a row's JSON in bytes. It is below a node's default message limit.
     static let rowLimit = 1_000_000
 
-    /// - Throws: `.unreachable` if a connection failure or a temporary error left some rows unacknowledged. The caller
-    ///   can safely publish all the rows again.
+    /// - Throws: `.unreachable` if some rows were not acknowledged because of a connection failure or a temporary
+    ///   error. The caller can safely publish all the rows again.
     func publish(_ rows: [FedRow]) async throws(CommandFailure) {
         try await withClient(addresses, token: token) { roost in
             let publications = rows.map { roost.enqueue(attributes(of: $0), as: $0.messageID) }

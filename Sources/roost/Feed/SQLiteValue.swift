@@ -70,8 +70,7 @@ enum SQLiteValue: Hashable, Sendable {
         }
     }
 
-    /// The text to use if this value alone is a row's primary key. Nil for NULL, floating-point numbers and blobs; such
-    /// keys are written as a JSON array.
+    /// The value as text, for use as a single-column primary key. Nil for NULL, floating-point numbers and blobs.
     var key: String? {
         switch self {
         case .integer(let value): String(value)

@@ -1,6 +1,6 @@
 import Glibc
 
-/// The reason why a command failed. `refused` exits with 1; the other exit codes follow sysexits.h.
+/// The reason why a command failed. The exit status follows sysexits.h, except that `refused` exits with 1.
 enum CommandFailure: Error {
     /// The broker refused the request.
     case refused(code: String, message: String)

@@ -1,6 +1,6 @@
 import Glibc
 
-/// Reads a password: on a terminal it asks twice, without echo; otherwise it reads one line of standard input.
+/// Reads a password. On a terminal, asks for it twice with echo turned off. Otherwise reads one line of standard input.
 func readPassword() throws(CommandFailure) -> String {
     guard isatty(STDIN_FILENO) == 1 else {
         guard let line = readLine(strippingNewline: true), !line.isEmpty else {

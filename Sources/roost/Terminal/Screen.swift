@@ -24,7 +24,8 @@ struct Screen: ~Copyable {
         writeText("\u{1B}[?1049h\u{1B}[?25l")
     }
 
-    /// The next pressed key; nil if there is none. Returns `q` (quit) once a signal has asked the process to end.
+    /// Returns the next key press, or nil if there is none. After a termination signal, returns `q`, the key for
+    /// "quit".
     func key() -> Character? {
         if Self.isEnding.load(ordering: .relaxed) { return "q" }
         var byte: UInt8 = 0

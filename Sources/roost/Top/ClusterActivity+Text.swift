@@ -36,7 +36,6 @@ extension ClusterActivity {
         return Array(tables.joined(separator: [""])) + (note.map { ["", $0] } ?? [])
     }
 
-    /// The activity as a JSON object.
     var json: [UInt8] {
         var writer = JSONWriter(reservingCapacity: 4_096)
         func write(_ name: StaticString, _ value: Double?) {
@@ -121,8 +120,8 @@ private func number(_ value: Double?) -> String {
         ? "\((value * 10).rounded() / 10)" : "\(Int(value.rounded()))"
 }
 
-/// Replaces control characters with `?`. Clients choose the names that are displayed, and must not be able to send
-/// commands to the terminal through them.
+/// Replaces control characters with `?`. The displayed names come from clients, who could otherwise inject terminal
+/// escape sequences.
 private func printable(_ text: String) -> String {
     String(String.UnicodeScalarView(text.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : $0 }))
 }

@@ -8,17 +8,17 @@ struct ClusterActivity: Sendable {
     var topics: [Topic] = []
     /// Sorted by queued bytes, highest first.
     var connections: [Connection] = []
-    /// A sentence that tells the user which data is hidden because of missing permissions.
+    /// A note for the user about data that is hidden because they lack the permission to see it.
     var note: String?
 
     struct Node: Sendable {
         let name: String
         let state: String
-        /// Messages published per second. This property and the following ones are nil if unknown.
+        /// Messages published per second; nil if unknown.
         var published: Double?
         var delivered: Double?
         var connections: Double?
-        /// How many records this node is behind. It is the highest lag that any other node reports for this node.
+        /// The replication lag of this node in records: the highest value that the other nodes report for it.
         var lag: Double?
         /// CPU usage as a percentage of one core.
         var processor: Double?
@@ -53,11 +53,11 @@ actor ActivityWatch {
     private var counters: [String: (at: ContinuousClock.Instant, metrics: NodeMetrics)] = [:]
     private var heads: [String: (at: ContinuousClock.Instant, count: UInt64)] = [:]
     private var rates: [String: ClusterActivity.Topic] = [:]
-    /// The name of the last topic that the previous update listed. The next update starts after this topic. If nil, the
-    /// next update starts at the beginning of the topic list.
+    /// The last topic name on the previous page. The next update continues after it, or starts from the first topic if
+    /// this is nil.
     private var lastName: String?
 
-    /// The number of topics to query per update. Successive updates page through the remaining topics.
+    /// The page size of the topic list. Each update queries one page.
     private static let topicsPerUpdate = 100
     private static let parallelRequests = 8
     private static let timeout: Duration = .seconds(5)
@@ -160,8 +160,8 @@ private struct NodeAnswer: Sendable {
     private(set) var connections: [ClusterActivity.Connection] = []
     private(set) var refusal: String?
 
-    /// - Parameter isFirst: whether this member is the node at the address that the user gave. That address may differ
-    ///   from the node's advertised address.
+    /// - Parameter isFirst: whether this member supplied the member list. If the user gave only one address, this
+    ///   member is queried at that address instead of its advertised one.
     init(_ member: JSONView, _ client: ClientOptions, isFirst: Bool) async {
         let state = member["state"]?.string
         let isSingle = (try? client.addresses().count) == 1

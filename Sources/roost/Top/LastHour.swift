@@ -26,9 +26,10 @@ struct LastHour {
         }
     }
 
-    /// The activity as a table, oldest minute first. Every node counts the published messages of the whole cluster, so
-    /// the table shows the highest of the nodes' rates. Every node counts only its own deliveries, so the table shows
-    /// the sum of those rates.
+    /// The activity as a table, oldest minute first.
+    ///
+    /// The delivery rate is the sum over all nodes. The publish rate is the maximum instead, because every node already
+    /// counts the publishes of the whole cluster.
     var lines: [String] {
         var rows = [["TIME (UTC)", "PUBLISHED/S", "DELIVERED/S", "CONNECTIONS"]]
         for (time, nodes) in minutes.sorted(by: { $0.key < $1.key }) {

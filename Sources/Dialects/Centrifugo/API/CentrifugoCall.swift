@@ -22,7 +22,7 @@ package struct CentrifugoCall {
     /// The state of a call: either its result, or the commands that the broker must run before the result is known.
     package enum Progress<Value> {
         case done(Value)
-        /// `next` takes one reply for each command.
+        /// The broker must run these commands. Pass their replies to `next`, one for each command.
         case needs([Command], next: ([Reply]) -> Progress)
     }
 
@@ -59,7 +59,7 @@ package struct CentrifugoCall {
         }
     }
 
-    /// Turns an error into the outcome of the call.
+    /// Runs `body`. If it throws, finishes the call with that error.
     static func catching(_ body: () throws -> Progress<Outcome>) -> Progress<Outcome> {
         do { return try body() } catch { return .done(.failure(CentrifugoError(caught: error))) }
     }
@@ -199,7 +199,7 @@ extension CentrifugoCall.Progress {
         }
     }
 
-    /// Runs several parts at the same time. The results are in the same order as `parts`.
+    /// Combines `parts`, so that their commands run together. The results are in the same order as `parts`.
     static func all(_ parts: [Self]) -> CentrifugoCall.Progress<[Value]> {
         var (outcomes, commands): ([Value], [Command]) = ([], [])
         for part in parts {

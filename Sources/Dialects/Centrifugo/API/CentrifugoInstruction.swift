@@ -2,8 +2,8 @@ import Broker
 import JSON
 import Model
 
-/// A server API call that acts on a user's connections. The broker delivers the call to the protocol handler of each
-/// connection as `{"METHOD": BODY}`.
+/// A call to the server API that affects a user's connections, such as `disconnect`. The broker forwards it to each
+/// connection's protocol handler as `{"METHOD": BODY}`.
 struct CentrifugoInstruction {
     let user: String
     let action: Action

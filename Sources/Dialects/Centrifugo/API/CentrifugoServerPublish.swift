@@ -10,13 +10,13 @@ struct CentrifugoServerPublish {
     private var headers: [MessageHeader]
     private let idempotencyKey: String
     private let skipsHistory: Bool
-    /// 0 if the publication has no version.
+    /// The version that the publisher gave this message; 0 for none.
     private let version: UInt64
     private let versionEpoch: [UInt8]
 
     private static let versionHeader = ":centrifugo-version"
     private static let versionEpochHeader = ":centrifugo-version-epoch"
-    /// The maximum size of all copies of a broadcast together, in bytes.
+    /// The size limit of a broadcast in bytes: the message size times the number of channels.
     private static let broadcastByteLimit = 64 << 20
 
     init(_ body: CentrifugoReader, _ settings: CentrifugoSettings) throws(Refusal) {
@@ -49,8 +49,8 @@ struct CentrifugoServerPublish {
         guard version > 0, channel.namespace.history != nil else { return try send(to: channel) }
         let newest = NumberedHistory(channel.topic, from: .local(.newest), limit: 1, isBackward: true)
         return CentrifugoCall.ask(.numberedHistory(newest)) { reply in
-            // Fail if the newest message cannot be read. Its version is needed to tell whether this publication is out
-            // of date.
+            // Fail if the channel's newest message cannot be read. Without its version, we cannot tell whether the
+            // message to be published is out of date.
             if case .refused(.internal) = reply { throw CentrifugoError(reply: reply) }
             guard case .numbered(let numbered) = reply, let last = numbered.page.messages.last?.record.message,
                 isSuperseded(by: last)

@@ -19,7 +19,7 @@ package final class CentrifugoConversation: Dialect {
 
     private enum Stage {
         case new
-        /// An event stream's client has passed its `connect` command in the URL. The command has not run yet.
+        /// The client opened an event stream and passed its `connect` command in the URL. The command has not run yet.
         case requested(CentrifugoCommand.Connect)
         case connecting(id: UInt64)
         case connected
@@ -51,12 +51,12 @@ package final class CentrifugoConversation: Dialect {
     /// subscriptions into its first frame.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
-    /// Leaves the session unauthenticated, even if the upgrade request had valid credentials. So the limits for
-    /// unauthenticated clients apply until the client sends `connect`.
+    /// Always starts the session as unauthenticated, even if the upgrade request had valid credentials. This keeps the
+    /// limits for unauthenticated clients in force until the client sends `connect`.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // If the web page's origin is forbidden, refuse the connection now. Do not rely on the later token check in
-        // `connect`: a node that has no verification keys ignores all tokens.
+        // Refuse a forbidden `Origin` right away. The token check in `connect` would not stop such a client on a node
+        // where authentication is turned off.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -96,8 +96,8 @@ package final class CentrifugoConversation: Dialect {
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
-            // An `unsubscribe` from the server API runs at once. If it waited in the backlog like other commands, the
-            // client could keep its subscription longer by not reading from the connection.
+            // Run the server API's `unsubscribe` at once instead of queueing it. A client can stall the queue by not
+            // reading, and could then keep its subscription.
             case (_, .inChannel(let name, .serverUnsubscribe)):
                 let channel = try CentrifugoChannel(name, identity.settings)
                 try run(.serverUnsubscribe, in: channel, id: command.id)
@@ -123,7 +123,7 @@ package final class CentrifugoConversation: Dialect {
     /// Returns false while a subscription to the topic is being set up.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
-    /// Runs the commands that waited for the subscription to `topic`, unless it is still being set up.
+    /// Once the subscription to `topic` is set up, runs the commands that were waiting for it.
     private func resume(after topic: TopicName) {
         answerConnectIfReady()
         while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
@@ -145,8 +145,7 @@ package final class CentrifugoConversation: Dialect {
             try subscribe(channel, CentrifugoCommand.Subscribe(since: since), grant: grant, cause: .serverAPI)
         case .unsubscribe: subscriptions.remove(topic, answering: id, &outbox)
         case .serverUnsubscribe:
-            // Drop the server API's earlier `subscribe` calls from the backlog, or they would subscribe the client
-            // again.
+            // Drop any queued `subscribe` calls from the server API for this channel. They would undo this unsubscribe.
             backlog.removeServerSubscribes(to: channel)
             subscriptions.end(topic, .final, &outbox)
             resume(after: topic)
@@ -212,7 +211,7 @@ package final class CentrifugoConversation: Dialect {
             return outbox.fail(CentrifugoError(code, error.message))
         }
         for (name, wanted) in request.subscriptions where !outbox.isClosed {
-            // Skip a channel that the client may not join. `fail` gets no command id here, so it sends no error reply.
+            // Silently skip a channel that the client may not join. Without a command id, `fail` sends no error reply.
             do { try subscribe(CentrifugoChannel(name, identity.settings), wanted, grant: nil, cause: .connect) } catch
             {
                 outbox.fail(error)
@@ -220,7 +219,7 @@ package final class CentrifugoConversation: Dialect {
         }
     }
 
-    /// Answers `connect` if all server-side subscriptions are ready.
+    /// Sends the reply to `connect` once all subscriptions that it started are ready.
     private func answerConnectIfReady() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
         // Check for expired subscriptions here, because the timer that normally ends them has not started yet.
@@ -241,8 +240,8 @@ package final class CentrifugoConversation: Dialect {
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
         do { try identity.refresh(token: token, at: clock()) } catch {
-            // If the new token has already expired, close the connection instead of sending an error reply. After an
-            // error reply, clients never retry the refresh.
+            // The new token may itself be expired. Close the connection in that case, because a client that gets an
+            // error reply never tries to refresh again.
             throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
         }
         outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
@@ -271,8 +270,8 @@ package final class CentrifugoConversation: Dialect {
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query, let channel), _):
-            // Check the permission again, because the client may have lost it while the query waited. The broker holds
-            // a query back for as long as the client does not read from its connection.
+            // Check the permission again, because the client may have lost it since it sent the query. A client can
+            // delay the reply indefinitely by not reading.
             do throws(CentrifugoError) {
                 try require(query.operation, in: channel)
                 outbox.reply(try query.result(of: reply), to: id)
@@ -284,8 +283,8 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // Each RPC method maps to a topic, and this method's topic does not exist. A node with a Centrifugo
-            // configuration answers with `notAvailable` (108), as Centrifugo does when no RPC is set up.
+            // There is no topic for this RPC method. If the node has a Centrifugo configuration, answer `notAvailable`
+            // (108), as Centrifugo does when RPC is not set up.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)

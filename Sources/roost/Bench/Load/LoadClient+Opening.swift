@@ -12,13 +12,12 @@ extension LoadClient {
         let latency: Histogram<UInt64>
     }
 
-    /// Opens the connections in `range` and waits until all are ready. At most `settings.atOnce` connections are being
-    /// opened at a time.
+    /// Opens the connections in `range`, at most `settings.atOnce` at a time, and waits until all are ready.
     ///
-    /// If the node refuses a connection with 503 or closes it, the client retries after `Retry-After`. Without that
-    /// header, it retries after 0.1 to 0.3 s.
-    /// - Throws: if the broker refuses a connection for another reason, or if `settings.timeout` passes without any
-    ///   further connection becoming ready.
+    /// If the broker answers 503 or closes a connection, the client retries after a random delay. The delay is based on
+    /// the `Retry-After` header, or is 0.1 to 0.3 s if there is none.
+    /// - Throws: if the broker refuses a connection for another reason, or if no connection becomes ready for the
+    ///   duration of `settings.timeout`.
     mutating func open(_ range: Range<Int>) throws(CommandFailure) -> Opened {
         let began = LoadClock.now
         var latency = Histogram<UInt64>(numberOfSignificantValueDigits: .three)
@@ -99,7 +98,8 @@ extension LoadClient {
         try flush(index)
     }
 
-    /// Reads the handshake response. Returns its length in bytes, or nil if it is incomplete or has status 503.
+    /// Reads the handshake response and returns its length in bytes. Returns nil if the response is incomplete. On
+    /// status 503, schedules a retry and returns nil.
     mutating func readHandshakeResponse(_ bytes: UnsafeRawBufferPointer, on index: Int) throws(CommandFailure) -> Int? {
         let agreement: ClientHandshake.Agreement?
         do throws(ClientHandshake.Failure) {

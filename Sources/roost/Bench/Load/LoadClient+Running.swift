@@ -1,11 +1,11 @@
 import WebSocket
 
-/// The pacing of publishes.
+/// How fast messages are published.
 enum LoadPacing: Equatable, Sendable {
-    /// Limits the number of messages in flight. A message is in flight until it has reached all subscribers; then the
-    /// next one is published.
+    /// Keeps at most this many messages in flight. A message is in flight until it has reached all subscribers.
     case window(Int)
-    /// A fixed rate per second. Latency is measured from the time at which a message was scheduled to be published.
+    /// Publishes this many messages per second. Latency counts from a message's scheduled time, even if it is sent
+    /// late.
     case rate(Double)
 }
 
@@ -100,8 +100,8 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// How long to wait for socket events, in milliseconds. With a fixed rate, returns 0 during the last 2 ms before a
-    /// message is due. Otherwise the message could be late, because a wait can last 1 ms longer than requested.
+    /// How long to wait for socket events, in milliseconds. A wait can last 1 ms longer than requested. To publish on
+    /// time at a fixed rate, the client does not wait at all in the last 2 ms before a message is due.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

@@ -3,9 +3,8 @@ import WebSocket
 
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
-/// Processing a delivery allocates no memory. The client searches the frame for the `~` that starts each message's
-/// ``MessageMarker`` (its stream and number), and records the delivery in the ledger. Messages must not be split across
-/// frames.
+/// To avoid allocations, the client does not parse delivered messages. It only searches each frame for the
+/// ``MessageMarker`` that identifies a message, and records the delivery. Messages must not be split across frames.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -16,12 +15,12 @@ struct LoadClient: ~Copyable {
     var poller: Poller
     /// All connections: publishers first, then subscribers.
     var connections: [LoadConnection]
-    /// The connections to retry, and when to retry each. A connection is listed if it failed to open, or if it must
-    /// repeat its setup requests because the node did not know the topic yet.
+    /// The connections to retry, and when. Each one either failed to open, or sent its setup requests before the node
+    /// knew the topic.
     var postponed: [(due: UInt64, index: Int)] = []
     /// The number of connections that are being opened.
     var openingCount = 0
-    /// The connections that have become ready and that `open(_:)` has not counted yet.
+    /// Connections that have just become ready. `open(_:)` counts them and clears the list.
     var becameReady: [Int] = []
 
     private let socketAddresses: [String: SocketAddress]
@@ -36,7 +35,7 @@ struct LoadClient: ~Copyable {
     /// The maximum size of a frame: 16 MiB.
     private static let frameLimit = 16 << 20
 
-    /// The payload that is reused for every publish of a stream. Only the message number in it changes.
+    /// A reusable payload for the messages from one publisher to one topic. Only the message number in it changes.
     private struct Outgoing {
         let publisher: Int
         var payload: [UInt8]
@@ -91,7 +90,6 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// The socket address of a connection.
     func socketAddress(of connection: LoadConnection) -> SocketAddress {
         guard let socketAddress = socketAddresses[connection.address.description] else {
             preconditionFailure("the address was not resolved")
@@ -101,8 +99,8 @@ struct LoadClient: ~Copyable {
 
     // MARK: Sending
 
-    /// Picks the next stream in round-robin order, and adds one message of that stream to the publisher's send buffer.
-    /// Returns false if too many messages are in flight.
+    /// Adds one message to a publisher's send buffer, rotating through all pairs of publisher and topic. Returns false
+    /// if too many messages are in flight.
     mutating func publish(since: UInt64) -> Bool {
         let stream = nextStream
         guard let number = ledger.next(stream) else { return false }
@@ -223,7 +221,7 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// Records all messages in a frame. Returns whether the frame contained any.
+    /// Records the delivery of each test message in a frame. Returns whether the frame contained any.
     private mutating func deliver(_ payload: UnsafeRawBufferPointer, to subscriber: Int, at now: UInt64) -> Bool {
         var position = 0
         while let found = MessageMarker.find(in: payload, from: position, size: settings.messageSize) {

@@ -52,11 +52,9 @@ struct LoadConnection {
 
     /// Turns off delayed TCP acknowledgements. Call it when the connection has nothing more to send.
     ///
-    /// Once a socket has replied to received data, Linux expects it to reply again. Linux therefore delays
-    /// acknowledgements, so that it can send them together with the next reply (tcp(7), `TCP_QUICKACK`). On loopback,
-    /// the kernel then processes these acknowledgements during the server's `send` call, and that call becomes about a
-    /// third slower. The slowdown would affect only brokers that require subscribers to send requests, so a comparison
-    /// between brokers would be unfair.
+    /// This keeps comparisons between brokers fair. Some brokers require subscribers to send requests, and after such
+    /// an exchange Linux delays the subscriber's acknowledgements (tcp(7), `TCP_QUICKACK`). On loopback, the kernel
+    /// then processes them inside the broker's `send` call, which makes that call about a third slower.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))
@@ -125,7 +123,6 @@ struct SocketAddress {
         freeaddrinfo(found)
     }
 
-    /// Calls `body` with a pointer to the address.
     func withPointer<Result>(_ body: (UnsafePointer<sockaddr>, socklen_t) -> Result) -> Result {
         withUnsafeBytes(of: storage) { bytes in
             guard let base = bytes.baseAddress else { preconditionFailure("the address is empty") }

@@ -6,9 +6,10 @@ struct LoadPlan: Equatable, Sendable {
     let subscribers: Int
     /// The number of publishing connections.
     let publishers: Int
-    /// All streams. The messages of a stream are numbered from 0, and every subscriber checks their order.
+    /// One stream for each pair of publisher and topic. The messages of a stream are numbered from 0, so that
+    /// subscribers can check their order.
     let streams: [Stream]
-    /// The number of streams per topic. The streams of a topic are adjacent in `streams`.
+    /// The number of streams per topic, one for each of its publishers. A topic's streams are adjacent in `streams`.
     let streamsPerTopic: Int
 
     /// One publisher's messages to one topic.
@@ -24,7 +25,7 @@ struct LoadPlan: Equatable, Sendable {
             streams: (0..<publishers).map { Stream(publisher: $0, topic: 0) }, streamsPerTopic: publishers)
     }
 
-    /// Many topics with a few subscribers each. Each topic has one publisher; a publisher has many topics.
+    /// Many topics with a few subscribers each. The topics are divided among the publishers.
     static func rooms(_ topics: Int, subscribersPerTopic: Int, publishers: Int) -> LoadPlan {
         LoadPlan(
             topics: topics, subscribers: topics * subscribersPerTopic, publishers: publishers,

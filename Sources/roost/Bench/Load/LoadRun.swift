@@ -85,7 +85,7 @@ struct LoadRun {
         return report
     }
 
-    /// Publishes one message per stream and waits until all subscribers have received it.
+    /// Sends one message from each publisher to each of its topics, and waits until all deliveries have arrived.
     private func checkDeliveries(_ client: inout LoadClient, _ report: inout LoadReport) throws(CommandFailure) {
         _ = try client.run(.window(64), until: .messages(plan.streams.count))
         report.published = client.ledger.publishedCount
@@ -111,6 +111,6 @@ struct LoadRun {
 }
 
 extension LoadPacing {
-    /// The maximum number of in-flight messages that the ``DeliveryLedger`` must be able to track.
+    /// The maximum number of messages in flight. It determines the capacity of the ``DeliveryLedger``.
     fileprivate var window: Int { if case .window(let window) = self { window } else { 1 << 16 } }
 }

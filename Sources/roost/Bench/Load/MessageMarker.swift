@@ -1,13 +1,12 @@
 import Glibc
 
-/// The marker in each benchmark message that holds the message's stream index and sequence number.
+/// The marker that identifies a benchmark message.
 ///
-/// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. `SSSS` is the stream index and
-/// `NNNNNNNN` is the sequence number, both in hexadecimal. The tilde makes the marker easy to find in a frame of any
-/// protocol.
+/// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. `SSSS` identifies the stream (a pair of
+/// publisher and topic), and `NNNNNNNN` is the sequence number, both in hexadecimal. The `~` makes the marker easy to
+/// find in a frame of any protocol. The `!` shows that the message is complete.
 enum MessageMarker {
-    /// The minimum size of a message: the two quotes, the tilde, twelve digits, one `x`, and the exclamation mark. The
-    /// exclamation mark proves that the message is complete.
+    /// The minimum size of a message in bytes: the length of `"~SSSSNNNNNNNNx!"`, including the quotes.
     static let smallest = 17
     /// The maximum number of streams. A stream's index must fit in four hexadecimal digits.
     static let streamLimit = 1 << 16
@@ -29,7 +28,7 @@ enum MessageMarker {
         return bytes
     }
 
-    /// The position of the tilde in the payload of a publish.
+    /// The index of the `~` that starts the marker in a publish payload.
     static func byteIndex(in bytes: [UInt8]) -> Int {
         guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("the payload has no marker") }
         return byteIndex
@@ -55,8 +54,7 @@ enum MessageMarker {
             let hit = memchr(base + position, Int32(tilde), bytes.count - position)
         {
             let byteIndex = hit - UnsafeMutableRawPointer(mutating: base)
-            // A complete message has `~` as its second byte and `!` as its second to last, so they are `size - 3` bytes
-            // apart.
+            // A complete message starts with `"~` and ends with `!"`, so the `!` is `size - 3` bytes after the `~`.
             let last = byteIndex + size - 3
             guard last < bytes.count else { return nil }
             if bytes[last] == end, let word = word(bytes, byteIndex + 1) {

@@ -21,8 +21,8 @@ struct LiveProtocol: LoadProtocol {
                 writer.key("durability")
                 writer.string(durability)
             }
-        // The first publisher has created the topics, but they may not have reached this publisher's node yet. This
-        // request serves as a check: it succeeds only after the node has learned of the topic.
+        // Wait until this publisher's node knows the topics, which another connection has created. The request serves
+        // only as a probe: it fails while the node does not know the topic.
         case .publisher: requests("get-topic-permission", topics)
         }
     }

@@ -17,15 +17,15 @@ struct LoadOpening: Sendable {
 enum LoadNotice: Equatable, Sendable {
     /// A reply to a request.
     case answer
-    /// The broker sent a request, such as a ping, and the client must send this reply.
+    /// A reply that the client must send, such as the answer to a ping.
     case reply([UInt8])
     /// The node does not know the topic yet; the client must try again.
     case again
     /// The broker refused the request. The value is the reason.
     case refused(String)
-    /// The broker reported that messages were lost. ``DeliveryLedger`` counts the lost messages.
+    /// The broker reported that messages were lost.
     case gap
-    /// Can be ignored.
+    /// A frame that needs no action.
     case nothing
 }
 
@@ -42,8 +42,9 @@ protocol LoadProtocol: Sendable {
 
     /// The path to connect to.
     func target(_ role: LoadRole, topic: String) -> String
-    /// Returns the frames to send right after connecting. `topics` are the connection's topics. `isFirst` is true for
-    /// the first publisher and the first subscriber. The first publisher must create the topics.
+    /// Returns the frames to send right after connecting.
+    ///
+    /// `isFirst` is true for the first connection of each role. The first publisher must create the topics.
     func opening(_ role: LoadRole, topics: [String], isFirst: Bool) -> LoadOpening
     /// Returns the frame payload that publishes `message` to `topic`.
     func publish(_ message: [UInt8], to topic: String) -> [UInt8]

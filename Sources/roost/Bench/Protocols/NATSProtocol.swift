@@ -1,5 +1,7 @@
-/// The NATS client protocol in binary frames. This client does not answer a ping that arrives in the same frame as
-/// messages. A server with a short `ping_interval` may therefore close the connection during a long benchmark.
+/// The NATS client protocol in binary frames.
+///
+/// This client overlooks a ping that shares a frame with messages. A server with a short `ping_interval` may therefore
+/// close the connection during a long benchmark.
 struct NATSProtocol: LoadProtocol {
     let name = "nats"
     let subprotocol: String? = nil

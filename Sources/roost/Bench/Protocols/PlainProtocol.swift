@@ -1,5 +1,4 @@
-/// A protocol with one URL path per topic and one frame per message. It is used by nchan, and by simple servers that
-/// call `send` in a loop.
+/// A protocol with one URL path per topic and one frame per message, as used by nchan and by minimal broadcast servers.
 struct PlainProtocol: LoadProtocol {
     /// The path that publishers connect to; `{topic}` stands for the topic.
     let publishPath: String
@@ -27,7 +26,6 @@ struct PlainProtocol: LoadProtocol {
 }
 
 extension String {
-    /// Returns a copy of this string in which `range` is replaced by `text`.
     fileprivate func replacingCharacters(in range: Range<Index>, with text: String) -> String {
         self[..<range.lowerBound] + text + self[range.upperBound...]
     }

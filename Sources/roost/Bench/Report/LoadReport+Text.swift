@@ -1,7 +1,6 @@
 import Histogram
 
 extension LoadReport {
-    /// The report as text.
     var lines: [String] {
         var lines = [
             "\(scenario) (\(wireProtocol)): \(count(plan.subscribers, "subscriber")), \(count(plan.topics, "topic")), "

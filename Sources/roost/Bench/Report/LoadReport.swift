@@ -19,15 +19,15 @@ struct LoadReport {
     var seconds = 0.0
     /// The event counters. `bytes` and `reads` cover only the measurement, without the warm-up.
     var tally = LoadTally()
-    /// The time from when a message was scheduled to be published until it was delivered.
+    /// The time from each message's scheduled publish time to its delivery.
     var latency: Histogram<UInt64>?
     /// How long it took to open each group of connections, such as "publishers" or "subscribers".
     var openings: [(name: String, opened: LoadClient.Opened)] = []
     /// The delivery errors of the whole benchmark.
     var faults = DeliveryLedger.Faults()
 
-    /// The ids of the measured server processes. If the list is empty, `idle`, `connected`, `before` and `after` are
-    /// nil.
+    /// The process ids of the servers being measured. If the list is empty, the report has no CPU or memory figures for
+    /// servers.
     var watched: [Int32] = []
     /// The servers' CPU time and memory before the subscribers connected.
     var idle: ServerUsage?

@@ -8,7 +8,7 @@ struct ServerUsage: Equatable, Sendable {
     /// The resident memory in bytes.
     var residentBytes: UInt64 = 0
 
-    /// The sum over several processes. Throws if a process does not exist.
+    /// Returns the total usage of the given processes. Throws if a process does not exist.
     static func of(_ processes: [Int32]) throws(CommandFailure) -> ServerUsage {
         var usage = ServerUsage()
         for process in processes {
@@ -28,8 +28,8 @@ struct ServerUsage: Equatable, Sendable {
             .map { $0 << 10 } ?? 0
     }
 
-    /// Reads the CPU time from `schedstat` in nanoseconds. If the kernel has no `schedstat`, uses the clock ticks in
-    /// `stat`.
+    /// Returns a process's CPU time in nanoseconds. Reads `schedstat` in `/proc`, or `stat` if the kernel has no
+    /// `schedstat`.
     private static func time(of process: Int32) -> UInt64 {
         let tasks = entries("/proc/\(process)/task").map { task in
             readFile("/proc/\(process)/task/\(task)/schedstat")?.split(separator: " ").first.flatMap { UInt64($0) }
@@ -38,8 +38,8 @@ struct ServerUsage: Equatable, Sendable {
         guard exact == 0, let stat = readFile("/proc/\(process)/stat"), let name = stat.lastIndex(of: ")") else {
             return exact
         }
-        // The process name (field 2) may contain spaces, so count the fields from its end, which is the last `)`.
-        // `utime` and `stime` are fields 14 and 15.
+        // `utime` and `stime` are fields 14 and 15. Start counting after the last `)`, because the process name before
+        // it (field 2) may contain spaces.
         let fields = stat[name...].split(separator: " ")
         let ticks = fields.dropFirst(12).prefix(2).compactMap { UInt64($0) }.reduce(0, +)
         return ticks * (1_000_000_000 / UInt64(sysconf(Int32(_SC_CLK_TCK))))
@@ -68,7 +68,8 @@ struct ServerUsage: Equatable, Sendable {
     }
 }
 
-/// Raises the limit of open files as far as the system allows. Throws if it is too low for `count` connections.
+/// Raises the open file limit as far as the system allows. Throws if the limit is still too low for `count`
+/// connections.
 func raiseFileLimit(toHold count: Int) throws(CommandFailure) {
     let limit = raiseDescriptorLimit()
     // The 32 extra descriptors are for the standard streams, the poller, and files of the runtime.
