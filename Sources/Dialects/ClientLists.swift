@@ -7,7 +7,7 @@ import JSON
 extension JSONView {
     /// Returns the array's values. Throws if there are more than `limit`.
     ///
-    /// - Parameter message: returns the error message for an array with this many values.
+    /// - Parameter message: builds the error text from the actual count.
     func elements(upTo limit: Int, _ message: (Int) -> String) throws(Refusal) -> [JSONView] {
         let count = elementCount
         guard count <= limit else { throw .invalidMessage(message(count)) }
@@ -18,7 +18,7 @@ extension JSONView {
 extension String {
     /// Splits a comma-separated string. Throws if there are more than `limit` parts.
     ///
-    /// - Parameter message: returns the error message for a string with this many parts.
+    /// - Parameter message: builds the error text from the actual count.
     func parts(upTo limit: Int, _ message: (Int) -> String) throws(Refusal) -> [String] {
         let count = utf8.reduce(1) { $1 == UInt8(ascii: ",") ? $0 + 1 : $0 }
         guard count <= limit else { throw .invalidMessage(message(count)) }

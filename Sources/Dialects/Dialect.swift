@@ -12,20 +12,22 @@ package protocol Dialect: AnyObject {
     /// The protocol's name in lists of connections and in traces.
     static var name: String { get }
 
-    /// How this conversation encodes events. A message is encoded only once for all conversations that have the same
-    /// encoding. Branches (additional sessions on the connection) use their own ``BranchForm`` instead.
+    /// The format in which this connection receives events. Each message is encoded only once per format, and
+    /// connections share the result.
+    ///
+    /// Additional sessions on the connection use their own ``BranchForm`` instead.
     var encoding: EventEncoding { get }
 
-    /// The messages that a client may send before it authenticates, if its upgrade request had no token. `nil` if the
-    /// upgrade request must include a token.
+    /// Decides which messages a client may send before it authenticates. If `nil`, clients cannot authenticate by
+    /// message and must put a token in the upgrade request.
     var authenticationGate: AuthenticationGate? { get }
 
     /// How a client with invalid credentials is refused. If true, the client gets an error in the protocol's own
     /// format, and is then disconnected (1008). If false, the upgrade request fails with an HTTP status.
     var explainsRefusals: Bool { get }
 
-    /// Returns the principal with which the session opens, or the reason to refuse the client. Protocols with their own
-    /// credentials can override the node's decision.
+    /// Returns the identity under which the session starts, or the reason to refuse the client. A protocol with its own
+    /// credentials can override `verdict`.
     ///
     /// - Parameter verdict: the result of checking the upgrade request's token, cookie and origin.
     func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal>
@@ -41,15 +43,15 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
-    /// Whether a short message can keep ``steps(for:)`` busy for a long time. If so, the connection processes one
-    /// message at a time, so that it can yield to other connections after each. Default: false.
+    /// Whether even a short message can be expensive to process. If so, the connection yields to other connections
+    /// after every message. Default: false.
     var hasCostlyMessages: Bool { get }
 
-    /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
+    /// Whether this protocol handler keeps its own list of the client's subscriptions. Default: false.
     ///
-    /// If true, notices about lost messages and ended subscriptions reach the handler at once, ahead of any events that
-    /// are queued for a slow client. If a notice waited in that queue, the client could subscribe again in the
-    /// meantime, and the handler would wrongly apply the notice to the new subscription.
+    /// If true, notices about lost messages and ended subscriptions skip the queue of events for a slow client. A
+    /// delayed notice could arrive after the client has subscribed again, and the handler would apply it to the wrong
+    /// subscription.
     var tracksSubscriptions: Bool { get }
 
     /// Whether replies may be compressed. Default: false, because a reply can contain the messages of several users.
@@ -64,34 +66,34 @@ package protocol Dialect: AnyObject {
     /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
 
-    /// Returns the steps for a text message. An invalid message results in a `.refuse` request, or in a step that
-    /// reports the error. In both cases, the message counts towards the rate limit (see ``NoOpMessages``).
+    /// Returns the steps for a text message.
+    ///
+    /// Invalid messages must count towards the rate limit too. For them, return a `.refuse` request or a step that
+    /// reports the error (see ``NoOpMessages``).
     func steps(for text: [UInt8]) -> [DialectStep]
 
     /// Returns the steps for a binary message. `nil` if the protocol has only text messages: the connection is then
     /// closed (1003).
     func steps(forBinary bytes: [UInt8]) -> [DialectStep]?
 
-    /// Returns the steps for the broker's reply to a request. The request may have run in the connection's own session
-    /// or in a branch (an additional session).
+    /// Returns the steps for the broker's reply to a request from any of the connection's sessions.
     func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep]
 
-    /// Returns the steps for a notice. A notice is a message from the broker that does not answer a request.
+    /// Returns the steps for a notice: a message that the broker sends without being asked.
     ///
-    /// - Parameter branch: the branch (additional session) that the notice is for; `nil` for the connection's own
-    ///   session.
+    /// - Parameter branch: which of the connection's additional sessions the notice is for; `nil` for its main session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
-    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``.
+    /// Encodes a message delivery as ``EventParts``. Returns nil, with no side effects, if the notice cannot be encoded
+    /// this way.
     ///
-    /// If the result is not nil, the handler may already have counted the message as delivered. The caller must then
-    /// send the event, and must not pass the notice to ``steps(for:on:)``. If the result is nil, nothing has changed.
+    /// After a non-nil result, the message may already count as delivered. The caller must send the parts, and must not
+    /// also pass the notice to ``steps(for:on:)``.
     ///
-    /// The default implementation handles only ``Notice/event(_:)``. It encodes the body with ``encoding``, so the
-    /// client gets the same bytes as from the broker's fan-out.
+    /// The default implementation handles only ``Notice/event(_:)``, and encodes it with ``encoding``.
     func parts(of notice: Notice) -> EventParts?
 
-    /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.
+    /// Called when the timer set by ``DialectStep/wake(after:)`` fires. Returns the steps to take.
     func stepsWhenDue() -> [DialectStep]
 
     /// Returns a binary message to send just before the node closes the connection; nil for none.
@@ -159,8 +161,8 @@ package protocol StreamDialect: Dialect {
     /// The first bytes of the response body.
     var opening: [UInt8] { get }
 
-    /// Returns the end of a message's event: the bytes that are specific to this client and follow the shared body.
-    /// Also marks the message as delivered to this client.
+    /// Returns the client-specific bytes that follow the shared body of an event. Also marks the message as delivered
+    /// to this client.
     func ending(of item: Sequenced) -> [UInt8]
 
     /// Bytes that clients ignore. They keep an idle connection open, and show whether it still works.

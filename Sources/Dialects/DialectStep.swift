@@ -1,9 +1,9 @@
 import Broker
 import Model
 
-/// An action that a conversation asks its connection to take. Steps are carried out in order.
+/// An action that a protocol handler asks its connection to take. Steps are carried out in order.
 package enum DialectStep: Sendable {
-    /// Run a request in the connection's own session.
+    /// Run a request in the connection's main session.
     case request(Request)
     /// Open a branch: an additional session on the same connection.
     case open(BranchID, BranchForm)
@@ -17,21 +17,21 @@ package enum DialectStep: Sendable {
     case sendBinary([UInt8])
     /// Close the connection with a WebSocket close code and reason.
     case close(code: UInt16, reason: String)
-    /// Call ``Dialect/stepsWhenDue()`` after a delay. Replaces the previous delay.
+    /// Call ``Dialect/stepsWhenDue()`` after a delay. Cancels any earlier `wake`.
     case wake(after: Duration)
     /// Check a user's password. The reply is the same as for ``Command/authenticate(token:)``.
     indirect case logIn(user: String, password: String, RequestReference)
     /// Stop or resume reading from the client.
     case setReading(Bool)
-    /// Use the new value of ``Dialect/encoding``. Allowed only before the first subscription.
+    /// Tell the connection that ``Dialect/encoding`` has changed. Allowed only before the first subscription.
     case updateEncoding
 }
 
-/// Identifies a branch within its connection.
+/// Identifies a branch: an additional session on a connection. A branch has the connection's identity but its own read
+/// positions.
 ///
-/// A branch is an additional session on the same connection, with the same principal but its own cursors. Some
-/// protocols let a client subscribe to a topic several times, with different filters and start positions. These
-/// protocols use one branch per subscription, so that every event can name the subscription it belongs to.
+/// Some protocols let a client subscribe to one topic several times, with different filters and start positions. They
+/// open one branch per subscription, so that they know which subscription each event belongs to.
 package struct BranchID: Hashable, Comparable, Sendable {
     package let rawValue: UInt32
 

@@ -3,7 +3,7 @@ import Model
 
 /// What a protocol handler knows about its node and its connection.
 package struct ConversationContext: Sendable {
-    /// The node, shared by all its conversations.
+    /// Information about the node, shared by all its connections.
     package let node: Node
     /// Returns the current time, for protocols that put a timestamp into every message.
     package let clock: @Sendable () -> WallTime
@@ -13,8 +13,7 @@ package struct ConversationContext: Sendable {
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
     package var centrifugo: (any CentrifugoAuthority)?
-    /// Whether the origin of the web page that opened the connection is allowed to use the node without a token. Always
-    /// true for clients that are not browsers.
+    /// Whether the request's `Origin` may use the node without a token. Always true for clients that are not browsers.
     package var isOriginAllowed = true
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
@@ -26,7 +25,7 @@ package struct ConversationContext: Sendable {
         self.clock = clock
     }
 
-    /// The node that hosts a conversation.
+    /// The node that serves the connection.
     package final class Node: Sendable {
         /// The node's configured name.
         package let name: String
@@ -62,7 +61,7 @@ package struct SessionLimits: Sendable {
 package struct WebSocketEndpoint: Sendable {
     /// The subprotocols that the endpoint supports. The handshake picks the first supported one in the client's list.
     package let subprotocols: [String]
-    /// Creates a conversation.
+    /// Creates the protocol handler for a new connection.
     package let open: @Sendable (ConversationContext) -> any Dialect
 
     package init(subprotocols: [String] = [], open: @escaping @Sendable (ConversationContext) -> any Dialect) {
@@ -108,19 +107,19 @@ package enum DialectTable {
         }
     }
 
-    /// Whether a connection's first bytes look like MQTT rather than HTTP. MQTT is the only protocol that clients use
-    /// without HTTP. It begins with a binary header of two bytes, whereas an HTTP request begins with text.
+    /// Whether a connection's first bytes look like MQTT rather than HTTP. MQTT begins with a binary header of two
+    /// bytes, whereas an HTTP request begins with text.
     package static func beginsSocket(_ bytes: UnsafeRawBufferPointer) -> Bool {
         bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
     }
 
-    /// Creates the conversation for plain TCP. If `refusal` is set, the conversation does nothing except tell the
-    /// client why it is refused.
+    /// Creates the protocol handler for a plain TCP connection, which is always MQTT. If `refusal` is set, the handler
+    /// only tells the client why it is refused.
     package static func socket(_ context: ConversationContext, refusal: Refusal?) -> any Dialect {
         MQTTConversation(context, refusal: refusal)
     }
 
-    /// Creates the conversation of a stream, or refuses the request.
+    /// Creates the protocol handler for an HTTP event stream, or refuses the request.
     package typealias StreamOpening =
         @Sendable (ConversationContext, StreamRequest) -> Result<any StreamDialect, Refusal>
 
@@ -137,7 +136,8 @@ package enum DialectTable {
     /// Whether a path matches a pattern, in which `*` stands for one non-empty segment.
     static func isPath(_ path: String, _ pattern: String) -> Bool {
         let wanted = pattern.split(separator: "/", omittingEmptySubsequences: false)
-        // A client can send thousands of segments. One more than the pattern has is enough to reject the path.
+        // Limit the number of splits, because a client can send thousands of segments. One extra segment is enough to
+        // reject the path.
         let found = path.split(separator: "/", maxSplits: wanted.count, omittingEmptySubsequences: false)
         return found.count == wanted.count && zip(found, wanted).allSatisfy { $1 == "*" ? !$0.isEmpty : $0 == $1 }
     }

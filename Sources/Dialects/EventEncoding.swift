@@ -1,16 +1,15 @@
 import Model
 
-/// How messages are turned into the text of events.
+/// A format in which messages are sent to subscribers.
 ///
-/// Receivers with equal encodings get the same text, so each message is encoded once for all of them.
+/// Each message is encoded once per format, and all subscribers with that format share the bytes.
 package struct EventEncoding: Hashable, Sendable {
     /// Together with `variant`, identifies the encoding within the process.
     package let id: UInt8
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The precomputed hash of this encoding. The hash is needed often: the node looks up the encoding each time it
-    /// delivers a message to a branch (an additional session on a connection).
+    /// The hash is precomputed, because the node may look up the encoding for every message that it delivers.
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool
@@ -27,8 +26,8 @@ package struct EventEncoding: Hashable, Sendable {
         self.encode = encode
     }
 
-    /// A placeholder for connections whose main session receives no events. Such a connection either has no
-    /// subscriptions, or keeps each subscription in an additional session (a branch).
+    /// A placeholder for connections that receive no events, or receive them only through additional sessions
+    /// (branches).
     package static let none = EventEncoding(id: 0) { _ in [] }
 
     package static func == (left: EventEncoding, right: EventEncoding) -> Bool {
@@ -38,10 +37,8 @@ package struct EventEncoding: Hashable, Sendable {
     package func hash(into hasher: inout Hasher) { hasher.combine(storedHash) }
 }
 
-/// How events are encoded for a branch (an additional session on a connection). An event's body is encoded once for all
-/// receivers. Each branch adds its own bytes before and after the body.
-///
-/// Branches whose `BranchForm` values are equal get the same text.
+/// The event format of a branch (an additional session on a connection): a body that is encoded once for all receivers,
+/// wrapped in bytes that are specific to the branch.
 package struct BranchForm: Hashable, Sendable {
     package let body: EventEncoding
     /// The bytes before the body.

@@ -1,10 +1,10 @@
 import Broker
 import Model
 
-/// The event for a large message, split into three parts. All receivers share the encoded body. `head` and `tail` are
-/// specific to one receiver.
+/// A large outgoing message, split so that its body need not be copied for each receiver. All receivers share the
+/// encoded body; only `head` and `tail` differ.
 ///
-/// The client gets `head`, the encoded body and `tail` as one message.
+/// The client gets the three parts as one message.
 package struct EventParts: Sendable {
     /// Messages of at least this size count as large: 4 KiB. Smaller messages are cheaper to copy than to share.
     package static let threshold = 4_096
@@ -28,7 +28,7 @@ package struct EventParts: Sendable {
 }
 
 extension Sequenced {
-    /// Whether receivers should share the encoded message. See ``EventParts``.
+    /// Whether the message is large enough to be shared between receivers instead of copied. See ``EventParts``.
     package var isLarge: Bool { record.payloadCount >= EventParts.threshold }
 }
 

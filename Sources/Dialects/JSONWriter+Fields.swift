@@ -29,14 +29,14 @@ extension JSONWriter {
         endArray()
     }
 
-    /// Writes a member, unless the value is nil.
+    /// Writes a key and its value. Writes nothing if the value is nil.
     mutating func field(_ name: String, _ value: String?) {
         guard let value else { return }
         key(name)
         string(value)
     }
 
-    /// Writes a member, unless the value is nil.
+    /// Writes a key and its value. Writes nothing if the value is nil.
     mutating func field(_ name: String, _ value: Int?) {
         guard let value else { return }
         key(name)

@@ -2,9 +2,8 @@ import Broker
 
 /// A test endpoint that echoes every message. Conformance suites use it.
 ///
-/// Each message takes the same path as a normal request. The handler sends the broker a `ping`, and uses the whole
-/// message as the request id. The broker's reply contains that id, and the handler sends it back to the client. Echoes
-/// keep their order and their type (text or binary).
+/// To exercise the normal request path, the handler passes each message through the broker, as the id of a `ping`. When
+/// the reply arrives, it sends that id back to the client. Echoes keep their order and their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
     package static let name = "Echo"
 

@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// One request of GraphQL over HTTP (draft of May 2023). It is executed in rounds until the response is complete. In
-/// each round, ``advance()`` returns commands, and the broker answers them.
+/// One GraphQL request over HTTP ("GraphQL over HTTP", draft of May 2023). To execute it, call ``advance()`` and run
+/// the commands that it returns, until it returns the response.
 package struct GraphQLCall: Sendable {
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []

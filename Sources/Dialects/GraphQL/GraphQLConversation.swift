@@ -2,19 +2,17 @@ import Broker
 import JSON
 import Model
 
-/// One client's conversation in GraphQL over WebSocket. Implements the subprotocol `graphql-transport-ws`, with all its
-/// close codes and timeouts.
+/// Serves GraphQL over WebSocket to one client, using the subprotocol `graphql-transport-ws`.
 ///
-/// Every subscription has its own session on the connection (a branch). So a client can subscribe to a topic several
-/// times, with different start positions. An event's result is encoded once for all subscriptions with the same
-/// document and variables.
+/// Every subscription runs in its own broker session (a branch). This lets a client subscribe to a topic several times,
+/// with different start positions. Each event is encoded once for all subscriptions with the same document and
+/// variables.
 ///
-/// The subprotocol's specification does not define these details:
-/// - The server closes connections with a missing or unknown subprotocol (4406), and those that send a binary message
-///   (4400).
-/// - If a subscription's topic is deleted or the client loses read permission, the client receives an `error`.
-/// - Lost messages are reported by a `next` with the error `GAP`. The subscription continues.
-/// - Warnings about an expiring token or an exceeded rate limit are in the `payload` of a `ping`.
+/// Where the subprotocol's specification is silent, Roost behaves as follows:
+/// - A missing or unknown subprotocol closes the connection with 4406, and a binary message closes it with 4400.
+/// - If a subscription's topic is deleted or the client loses read permission, the client receives an `error` message.
+/// - Lost messages are reported in a `next` message with the error `GAP`. The subscription continues.
+/// - Warnings about an expiring token or an exceeded rate limit are sent in the `payload` of a `ping` message.
 package final class GraphQLConversation: Dialect {
     package static let name = "GraphQL"
 
@@ -27,7 +25,7 @@ package final class GraphQLConversation: Dialect {
     /// `.none`, because the connection's main session receives no events. Each subscription receives its events in a
     /// separate session (a branch).
     package let encoding = EventEncoding.none
-    /// True, because a short operation can take a tenth of a second and produce megabytes.
+    /// Even a short GraphQL document can take a tenth of a second to run and produce megabytes.
     package var hasCostlyMessages: Bool { true }
 
     private let context: ConversationContext
@@ -52,9 +50,8 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// A gate that lets every message type through, even before authentication. This class rejects early messages
-    /// itself, because the subprotocol defines its own close codes for messages sent before `connection_ack`. No
-    /// GraphQL document is parsed until the server has sent `connection_ack`.
+    /// Lets all of the subprotocol's message types through before authentication. This class rejects premature messages
+    /// itself, before it parses any GraphQL, because the subprotocol prescribes its own close codes for them.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 
@@ -134,8 +131,8 @@ package final class GraphQLConversation: Dialect {
         }
     }
 
-    /// Throws if the connection's operations would hold too much memory. Subscriptions have a lower limit, because they
-    /// last longer than queries.
+    /// Throws if adding `plan` would exceed the connection's memory limit for operations. The limit is lower for
+    /// subscriptions, because they last longer than queries.
     private func checkSize(adding plan: GraphQLPlan) throws(GraphQLError) {
         let isSubscription = plan.operation.kind == .subscription
         let limit = isSubscription ? GraphQLLimits.subscriptionBytes : GraphQLLimits.unansweredBytes
@@ -217,10 +214,10 @@ package final class GraphQLConversation: Dialect {
         return [.send(operation.notice("subscribed") { GraphQLMessage.cursors(cursors, to: &$0) })]
     }
 
-    /// Handles the broker's reply for a presence subscription. If the reply confirms the subscription, asks the broker
-    /// for the topic's current members. If the reply lists the members, sends them to the client.
+    /// Continues the start of a presence subscription. Once the broker has confirmed the subscription, requests the
+    /// topic's current members. Once that list arrives, sends it to the client.
     ///
-    /// Returns `nil` for other subscriptions.
+    /// Returns `nil` if `id` is not a presence subscription.
     private func presenceSteps(_ reply: Reply, _ id: String) -> [DialectStep]? {
         guard let operation = operations[id], let topic = operation.presenceTopic else { return nil }
         switch reply {
@@ -239,7 +236,7 @@ package final class GraphQLConversation: Dialect {
         case .presence(let event): return [.send(operation.update(GraphQLPresence(event)))]
         case .presenceCount(let topic, let count):
             return [.send(operation.update(GraphQLPresence(topic, count: count)))]
-        // A presence subscription receives no messages, so it cannot miss any.
+        // A presence subscription receives no messages, so gaps and cursors do not concern it.
         case .gap where operation.presenceTopic != nil, .cursor where operation.presenceTopic != nil: return []
         case .gap(let topic, let gap): return [.send(operation.gap(topic, gap))]
         case .cursor(let topic, let cursor):
@@ -278,7 +275,7 @@ package final class GraphQLConversation: Dialect {
         return [.close(code: 4408, reason: "Connection initialisation timeout")]
     }
 
-    /// Ends an operation with `error`.
+    /// Ends an operation and sends the client an `error` message.
     private func fail(_ id: String, _ refusal: Refusal) -> [DialectStep] {
         let path = operations[id].map { [GraphQLError.PathPart.key($0.responseKey)] } ?? []
         let error = GraphQLError(refusal, at: operations[id]?.location, path: path)

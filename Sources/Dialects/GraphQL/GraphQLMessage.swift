@@ -5,7 +5,7 @@ import Model
 enum GraphQLMessage {
     /// `connection_init`. `token` is the payload's `authorization` field; `nil` if there is none.
     case initialise(token: String?)
-    /// The payload as JSON, which the pong echoes.
+    /// A ping with its JSON payload. The pong must return the same payload.
     case ping([UInt8]?)
     case pong
     case subscribe(id: String, payload: JSONView)
@@ -120,7 +120,7 @@ enum GraphQLMessage {
         return Array(#"{"id":"#.utf8) + writer.bytes + Array(#","type":"next","payload":"#.utf8)
     }
 
-    /// Encodes a `next` message that carries no event. The subscription's field is null in such a message.
+    /// Encodes a `next` message that carries only errors or notices. Its `data` is `{key: null}`.
     static func nextWithoutEvent(
         _ id: String, _ key: String, errors: [GraphQLError], _ body: (inout JSONWriter) -> Void
     ) -> [UInt8] {

@@ -5,12 +5,12 @@ import Model
 /// One GraphQL operation on a WebSocket connection, from the `subscribe` message to the `complete` message.
 struct GraphQLOperation {
     let id: String
-    /// The operation's number within the connection. Each subscription runs in a broker session of its own, and this
-    /// number is also the ``BranchID`` that identifies that session.
+    /// Identifies the operation within the connection. For a subscription, it is also the ``BranchID`` of its broker
+    /// session.
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?
-    /// Whether the client has asked for notices that report the subscription's cursors.
+    /// Whether the client wants to be told the subscription's position (its cursors), so that it can resume later.
     let wantsNotices: Bool
     let plan: GraphQLPlan
     private var execution: GraphQLExecution
@@ -50,7 +50,7 @@ struct GraphQLOperation {
         return subscribe.filters.first?.exact
     }
 
-    /// The response key of the subscription's field.
+    /// The key under which the subscription's events appear in `data`: the field's alias or name.
     var responseKey: String { plan.subscriptionField?.responseKey ?? "" }
 
     var location: GraphQLError.Location? { plan.subscriptionField?.location }
@@ -123,8 +123,8 @@ struct GraphQLOperation {
         return GraphQLMessage.nextWithoutEvent(id, responseKey, errors: [error]) { _ in }
     }
 
-    /// Encodes a `next` message that carries a notice instead of an event. The notice is the field `name` in
-    /// `extensions`, and `body` writes its value.
+    /// Encodes a `next` message that carries a notice in `extensions` instead of an event. `name` is the notice's key,
+    /// and `body` writes its value.
     func notice(_ name: StaticString, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         GraphQLMessage.nextWithoutEvent(id, responseKey, errors: []) { writer in
             writer.key("extensions")

@@ -116,12 +116,11 @@ struct LensesAnswer {
 
     /// Writes a row's `key` and `value`.
     ///
-    /// `SELECT *` produces two columns per table: one with the role `.key`, and one that holds the whole message.
-    /// - `key` is written only if there is exactly one `.key` column, and it is not null. `value` is built from the
-    ///   other columns.
-    /// - If `value` is built from a single column that holds a whole message, `value` is that message.
-    /// - Otherwise, `value` is an object with one field per column. If a column holds a whole message, the fields of
-    ///   that message become fields of the object.
+    /// If the row has exactly one column with the role `.key`, that column becomes `key`, which is omitted if null. The
+    /// remaining columns make up `value`:
+    /// - A single column that holds a whole message, as in `SELECT *`, is written as it is.
+    /// - Otherwise `value` is an object with one field per column. Columns that hold whole messages are flattened into
+    ///   it.
     private func values(_ row: QueryRow, _ columns: [QueryColumn], to writer: inout JSONWriter) {
         let keys = columns.indices.filter { columns[$0].role == .key }
         if keys.count == 1, row.values[keys[0]] != .null {
@@ -156,18 +155,16 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// The maximum total size of the messages that are flattened into one row's `value`: 2 MiB. Flattening copies a
-    /// message's fields into `value` and makes their names unique, which would block the event loop for large messages.
-    /// A message that would exceed the limit is written as a nested object instead.
+    /// How many bytes of messages may be flattened into one result row: 2 MiB. Messages beyond the limit stay nested
+    /// objects, because flattening them would block the event loop for too long.
     private static let flattenedByteLimit = 2 << 20
 
     /// Returns `name`, or a numbered name such as `name_1` if `name` is already in use.
     ///
-    /// Names are compared as bytes, because this function runs for each field of each row, and hashing a `String` full
-    /// of combining marks is slow.
+    /// Names are compared as bytes, because hashing a `String` with many combining marks is slow.
     ///
-    /// - Parameter names: maps each name used so far to the last number that was appended to it. Remembering the number
-    ///   keeps the search short if a message has thousands of fields with the same name.
+    /// - Parameter names: the names used so far, each with its highest suffix number. This avoids counting up from 1
+    ///   again for each of thousands of duplicates.
     private static func unique(_ name: String, _ taken: Set<[UInt8]>, _ names: inout [[UInt8]: Int]) -> String {
         let bytes = Array(name.utf8)
         var (unique, number) = (bytes, names[bytes] ?? 0)
@@ -321,8 +318,7 @@ extension LensesAnswer {
         writer.unsigned(value)
     }
 
-    /// Returns the id of one of the query's sources. It is the query's id, with the last four digits replaced by the
-    /// index of the source.
+    /// Returns an id for a table that the query reads: the query's id, with its last four digits replaced by `index`.
     private func sourceID(_ index: Int) -> String {
         let digits = String(index, radix: 16)
         return id.dropLast(4) + String(repeating: "0", count: max(0, 4 - digits.count)) + digits

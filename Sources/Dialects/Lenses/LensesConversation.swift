@@ -2,12 +2,12 @@ import Broker
 import JSON
 import Model
 
-/// One query in the protocol of Lenses' SQL endpoint (`ws/v2/sql/execute`).
+/// Serves one query in the protocol of Lenses' SQL endpoint (`ws/v2/sql/execute`).
 ///
 /// The client sends `{sql, live?, stats?}`. The server sends `METADATA`, then `RECORD`s interleaved with `STATS` or
 /// `HEARTBEAT`, and finally `END`. Then it closes the connection.
 ///
-/// Lenses' documentation does not define these details:
+/// Where Lenses' documentation is silent, Roost behaves as follows:
 /// - A connection runs one query. Every further message is answered with `ERROR`.
 /// - `SET max.query.time = 10s; SET max.size = 20m; SET max.idle.time = 5s;` may precede the `SELECT`. Numbers without
 ///   a unit are milliseconds or bytes. The `ERROR` for an unknown setting lists the known ones.
@@ -26,8 +26,7 @@ package final class LensesConversation: TranslatingDialect {
     package let encoding = EventEncoding.none
     private var hasQuery = false
     private var answer: LensesAnswer?
-    /// The last topic that `SHOW TABLES` has listed so far. The next page starts after it. `nil` if there are no more
-    /// pages.
+    /// The topic after which the next page of `SHOW TABLES` starts; `nil` if there are no more pages.
     private var lastTable: TopicName?
     private var tableCount: Int64 = 0
 

@@ -64,8 +64,8 @@ struct LensesSettings: Equatable {
         ("kb", 1 << 10), ("mb", 1 << 20), ("gb", 1 << 30), ("k", 1 << 10), ("m", 1 << 20), ("g", 1 << 30), ("b", 1),
     ]
 
-    /// The largest value allowed for a limit. As a number of milliseconds, it is about 35 years. That is small enough
-    /// to be converted to nanoseconds without overflow.
+    /// The maximum value of a numeric setting. In milliseconds it is about 35 years, which can still be converted to
+    /// nanoseconds without overflow.
     private static let limit: Int64 = 1 << 40 - 1
 
     private static func number(

@@ -20,7 +20,7 @@ enum LensesStatement: Equatable {
             }
             self = .showTables
         case "describe":
-            // A quoted name may contain spaces.
+            // Allow more than three words, because a quoted name may contain spaces.
             guard words.count >= 3, words[1].lowercased() == "table" else {
                 throw .queryWrong("\"\(text.prefix(64))\" is unknown; use DESCRIBE TABLE and a name")
             }

@@ -100,7 +100,8 @@ struct LiveAttributes {
         return try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
     }
 
-    /// The fast path: nearly every request names a single topic in `topicName`. Returns nil for anything else.
+    /// A fast path for the common case that `topicName` holds exactly one topic. Returns that topic, or nil in any
+    /// other case.
     private static func singleTopic(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) -> String? {
         guard topic == nil, name == nil, var text = topicName?.string else { return nil }
         let isList = text.withUTF8 { $0.contains(UInt8(ascii: ",")) }
@@ -122,8 +123,8 @@ struct LiveAttributes {
 
     /// The maximum number of topics in one message, except in `subscribe` and `unsubscribe`.
     static let topicLimit = 100
-    /// The maximum number of topics and wildcards in one `subscribe` or `unsubscribe`. It equals the default limit of
-    /// subscriptions per connection. A client that is allowed more subscriptions must send several messages.
+    /// The maximum number of topics and wildcards in one `subscribe` or `unsubscribe`. It stays the same even if the
+    /// operator raises the limit of subscriptions per connection.
     static let filterLimit = 10_000
 
     static func topic(_ text: String) throws(Refusal) -> TopicName {

@@ -2,11 +2,11 @@ import Broker
 import JSON
 import Model
 
-/// Tracks the batches of one connection in which some requests are still unanswered.
+/// Collects the responses to a connection's batches of requests until each batch is complete.
 struct LiveBatches {
     /// The maximum number of requests in a batch.
     static let limit = 1_000
-    /// The maximum number of responses to a batch. A request gets one for each of its topics.
+    /// The maximum number of responses to one batch. A request that names several topics gets one response per topic.
     static let responseLimit = 10_000
     /// The maximum number of incomplete batches per connection.
     static let openLimit = 64

@@ -4,7 +4,7 @@ import Model
 
 /// Parses messages into commands. Accepts every method and attribute name that existing clients use.
 package enum LiveCommands {
-    /// Returns the message's command, or one command for each topic that it names.
+    /// Converts a client's message to commands. A message that names several topics may produce one command per topic.
     static func commands(in message: LiveMessage) throws(Refusal) -> [Command] {
         let attributes = LiveAttributes(view: message.attributes)
         switch message.method {
@@ -150,8 +150,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // Only one topic can be created at a time. If the client sent several names, join them with commas. The result,
-        // such as "a,b", is then refused as an invalid name.
+        // Only one topic can be created at a time. Several names are joined to "a,b", which is then refused as an
+        // invalid name.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream
@@ -196,8 +196,7 @@ package enum LiveCommands {
         }
     }
 
-    /// Parses the message id in the attribute `before`. An id encodes the message's timestamp and origin (the process
-    /// that wrote the message). Returns both.
+    /// Parses the message id in the attribute `before`. Returns the message's timestamp and the process that wrote it.
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Reads and writes the messages of durable consumers.
+/// Parses and encodes the protocol messages that concern durable consumers.
 enum LiveConsumers {
     private static let defaultExpiry: Duration = .seconds(86_400)
     private static let defaultAckTimeout: Duration = .seconds(30)
@@ -129,7 +129,7 @@ enum LiveConsumers {
         return writer.bytes
     }
 
-    /// Writes the fields that a consumer adds to an event.
+    /// Writes the extra fields of an event that is delivered to a durable consumer.
     static func writeFields(of delivery: ConsumerDelivery, to writer: inout JSONWriter) {
         write(delivery.guarantee, group: delivery.subscriptions.first?.id.group, to: &writer)
         guard delivery.guarantee != .unacknowledged else { return }

@@ -23,8 +23,7 @@ package final class LiveConversation: TranslatingDialect {
     package enum Variant: String, Sendable {
         /// The message as the publisher sent it.
         case plain
-        /// The message in base64, as a string. This is for clients that were written for another server, Daptin. They
-        /// ask for it with `?encoding=base64`.
+        /// The message as a base64 string, for clients that were written for the Daptin server.
         case base64
         /// Like `plain`, but events omit `id`, `timestamp` and `source`. They also omit `event` if it has the default
         /// value.
@@ -39,8 +38,7 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // Only this part of the `ConversationContext` is stored. Storing the whole context would cost memory for every
-    // connection, even an idle one.
+    // Store only the node instead of the whole `ConversationContext`, to keep idle connections small.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -117,8 +115,7 @@ package final class LiveConversation: TranslatingDialect {
             } catch {
                 commands = [.refuse(error)]
             }
-            // Check the limit after each request, so that parsing stops early. A full batch could ask for ten times as
-            // many responses as the limit allows.
+            // Check inside the loop, so that an oversized batch is refused before all of it has been parsed.
             responses += commands.reduce(0) { $0 + $1.replyCount }
             guard responses <= LiveBatches.responseLimit else {
                 throw .invalidMessage("the batch asks for more than \(LiveBatches.responseLimit) responses")
@@ -134,12 +131,11 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    /// The maximum total size of the extra copies that one frame may cause, in bytes. A request that names three topics
-    /// causes two extra copies of its data. The size is limited, because the broker executes all commands of a frame
-    /// before it serves other clients.
+    /// Limits how much data one frame may duplicate, in bytes. For example, a publish to three topics makes two extra
+    /// copies of its payload. Other clients must wait while the broker processes a frame.
     private static let copyLimit = 4 << 20
 
-    /// The size of the extra copies that one request causes. `commands` has one command for each topic in the request.
+    /// How many bytes a request duplicates by sending its data to several topics. `commands` has one command per topic.
     private static func copiedBytes(in commands: [Command]) -> Int {
         commands.count > 1 ? (commands.count - 1) * commands[0].contentSize : 0
     }
@@ -163,8 +159,7 @@ extension Command {
         }
     }
 
-    /// This command, changed if necessary so that the broker always answers it: in a publish, `ack: none` becomes
-    /// `ack: accepted`.
+    /// A copy of this command that always gets a reply: in a publish, `ack: none` becomes `ack: accepted`.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

@@ -4,11 +4,10 @@ import Model
 
 /// Reads and writes cursors and other start positions.
 enum LiveCursors {
-    /// Parses `since`: `"beginning"`, a cursor (an object or compact text), `{"last": n}`, `{"time": iso}`, or an
-    /// object with a cursor for each topic.
-    ///
-    /// An object's values show which form it is. `{partition: offset, …}` is a single cursor, and `{topic: cursor, …}`
-    /// has one cursor for each topic.
+    /// Parses the start position in `since`. It is one of:
+    /// - `"beginning"`, `{"last": n}` or `{"time": iso}`.
+    /// - One cursor: `{partition: offset, …}` or its compact text form.
+    /// - One cursor per topic: `{topic: cursor, …}`.
     static func since(_ attributes: LiveAttributes) throws(Refusal) -> Command.Since? {
         guard let value = try attributes.value("since") else { return nil }
         return try since(value)

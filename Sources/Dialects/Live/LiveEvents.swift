@@ -20,8 +20,7 @@ enum LiveEvents {
         writer.beginObject()
         more(&writer)
         writer.endObject()
-        // The shared body is a JSON object without its closing brace. The tail continues that object, so replace the
-        // tail's opening brace with a comma.
+        // The tail continues the JSON object that the shared body leaves open. So replace the tail's `{` with a comma.
         var tail = writer.bytes
         tail[0] = UInt8(ascii: ",")
         let id: UInt8 =

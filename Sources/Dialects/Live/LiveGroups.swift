@@ -27,12 +27,13 @@ enum LiveGroups {
         guard let text = try attributes.string("ackId") else {
             throw .invalidMessage("\"ackId\" is missing; it must be the \"ackId\" of the event to acknowledge")
         }
-        // Treat a malformed id as 0. The broker refuses 0 with the same error as an id that was already acknowledged,
-        // so a client learns nothing by guessing ids.
+        // Treat a malformed id as 0, which the broker refuses like an id that was already acknowledged. Using the same
+        // error tells a guessing client nothing.
         return .acknowledge(UInt64(text, radix: 36) ?? 0)
     }
 
-    /// Encodes an event with `group`. Adds `attempt` and `ackId` if the group member must acknowledge the event.
+    /// Encodes a message for a member of a queue group. The event has the field `group`, plus `attempt` and `ackId` if
+    /// it must be acknowledged.
     static func text(_ work: DeliveryNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
         guard let message = work.item.record.message else {
             preconditionFailure("only messages are delivered to groups")
@@ -42,7 +43,7 @@ enum LiveGroups {
         return writer.bytes
     }
 
-    /// Writes the fields that a group adds to an event.
+    /// Writes the extra fields of an event that is delivered to a queue group.
     static func writeFields(of work: DeliveryNotice, to writer: inout JSONWriter) {
         writer.key("group")
         writer.string(work.group)

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// The envelope of a client's message.
+/// The top-level fields of a client's message: `id`, `method` and `attributes`.
 struct LiveMessage {
     /// The id with its quotes, exactly as the client sent it; `nil` for none.
     let id: [UInt8]?
@@ -12,7 +12,8 @@ struct LiveMessage {
     /// The size limit of an id in bytes, with quotes.
     static let idLimit = 256
 
-    /// Parses a text frame. If it throws, `method` and `id` have the values that were parsed before the error.
+    /// Parses a text frame. Sets `method` and `id` as soon as they are known, so that the caller can use them in an
+    /// error reply.
     init(text: [UInt8], method: inout String, id: inout [UInt8]?) throws(Refusal) {
         let view: JSONView
         do throws(JSONError) {
@@ -45,9 +46,9 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns a reference to this request, which is later used to address the broker's reply. A client may omit `id`
-    /// from a publish or from a consumer's acknowledgement. The client then gets a reply only if the command is
-    /// refused.
+    /// Returns the reference that matches the broker's reply to this request.
+    ///
+    /// A publish or a consumer's acknowledgement without an `id` gets a reply only if it is refused.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

@@ -4,7 +4,7 @@ import Model
 
 /// Encodes the messages that the node sends without a request.
 enum LiveNotices {
-    /// Encodes the first message of a conversation, which describes the session.
+    /// Encodes the first message on a new connection, which describes the session.
     static func opened(
         _ session: String, _ principal: Principal, on node: ConversationContext.Node,
         authenticateWithin limit: Duration?,

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Encodes presence and typing.
+/// Encodes presence updates and typing indicators.
 enum LivePresence {
     /// Writes `{"members":[{"user","node","connection","since","state"?}],"count"}`. Large topics have only `count`.
     static func write(_ list: PresenceList, to writer: inout JSONWriter) {

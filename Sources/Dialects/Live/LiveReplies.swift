@@ -155,7 +155,7 @@ enum LiveReplies {
         LiveCursors.write(page.cursor, to: &writer)
         writer.key("more")
         writer.bool(page.more)
-        // Reports messages that are corrupt on this node and have no copy on another node.
+        // Report the gaps: messages that are corrupt on this node and that no other node has.
         if !page.gaps.isEmpty {
             writer.key("gaps")
             writer.beginArray()

@@ -9,18 +9,18 @@ package final class MQTTConversation: Dialect {
     package static let name = "MQTT"
 
     static let subprotocols = ["mqtt", "mqttv3.1"]
-    /// The node stops reading from a client while more than this many bytes of the client's input are buffered. Input
-    /// builds up when later packets must wait for the answer to an earlier packet.
+    /// The node pauses reading from a client when more than this many bytes are waiting to be processed. Input builds
+    /// up while the broker is answering an earlier packet.
     private static let pauseThreshold = 16_384
-    /// The hard limit on buffered input, as a multiple of the maximum packet size. Above it, the node closes the
-    /// connection. Pausing reads is not enough: WebSocket messages that were read before the pause may still be
-    /// decompressed and added to the buffer.
+    /// The node closes a connection whose buffered input exceeds this multiple of the maximum packet size. The buffer
+    /// can grow even while reading is paused, because WebSocket messages that were read earlier may still be
+    /// decompressed into it.
     private static let backlogPackets = 8
     /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
     /// far more packets.
     private static let packetsPerTurn = 16_384
-    /// How many topic filters of SUBSCRIBE and UNSUBSCRIBE packets are still handled when the connection closes. The
-    /// broker gets them all at once, and one packet can have a thousand.
+    /// When a connection closes, the node processes at most this many topic filters from buffered SUBSCRIBE and
+    /// UNSUBSCRIBE packets. This bounds the burst of work for the broker: a single packet can carry a thousand filters.
     private static let filtersAtClose = 2_048
     private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
@@ -32,8 +32,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the connection is pausing briefly so that the event loop can serve other connections. This flag decides
-    /// what the connection's only timer does: it ends the pause if the flag is true, and checks the keep-alive if not.
+    /// Whether the connection is pausing briefly so that the event loop can serve other connections. During the pause,
+    /// the keep-alive timer is borrowed to end it.
     private var isYielding = false
 
     private enum Stage {
@@ -45,7 +45,7 @@ package final class MQTTConversation: Dialect {
         case ended(lastPacket: [UInt8]?)
     }
 
-    /// - Parameter refusal: why the node does not admit the connection; nil if it does.
+    /// - Parameter refusal: the reason to refuse this connection; nil to admit it.
     package init(_ context: ConversationContext, refusal: Refusal? = nil) {
         self.context = context
         stage = .awaitingConnect(refusal: refusal)
@@ -55,9 +55,8 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
-    /// Lets every message pass. Other protocols use the gate to filter messages until the client has authenticated.
-    /// MQTT needs no such filter: this type refuses all text messages, and the decoder makes sure that CONNECT is the
-    /// first packet.
+    /// MQTT needs no filter for unauthenticated clients. This type refuses all text messages, and the decoder ensures
+    /// that CONNECT is the first packet.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -137,13 +136,13 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // The client's stored session (its consumer) is not open yet. Publishing works without the stored
-                // session, so continue with a placeholder.
+                // The broker has not loaded the client's session yet. Use an empty placeholder, because the remaining
+                // publishes do not need the session.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // This is the last chance to handle packets. Packets beyond `packetsPerTurn` are dropped, and so are filters
-            // beyond `filtersAtClose`. That is allowed, because the node has not acknowledged them.
+            // Limit the work: drop packets beyond `packetsPerTurn` and filters beyond `filtersAtClose`. MQTT allows
+            // this, because the node has not acknowledged them.
             var filterCount = 0
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }
@@ -239,7 +238,7 @@ package final class MQTTConversation: Dialect {
         switch stage {
         case .awaitingConnect: return MQTTEncoder(version).rejection(reason, sentence: sentence)
         case .connecting: return encoder.rejection(reason, sentence: failure.sentence)
-        // Some reason codes of CONNACK are not valid in DISCONNECT.
+        // These two reason codes are valid only in CONNACK, so use the closest ones that DISCONNECT allows.
         case _ where reason == .serverUnavailable: return encoder.disconnect(.serverBusy, sentence: failure.sentence)
         case _ where reason == .badCredentials: return encoder.disconnect(.notAuthorized, sentence: failure.sentence)
         case .connected, .ended: return encoder.disconnect(reason, sentence: sentence)

@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// Sends a consumer's deliveries to the client, and passes the client's acknowledgements back.
+/// Sends messages from the broker to an MQTT client, and passes the client's acknowledgements back.
 struct MQTTDeliveries {
     /// The maximum number of topic aliases that the node assigns to a client. Further topics are always sent with their
     /// full names.
@@ -9,8 +9,8 @@ struct MQTTDeliveries {
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// For each unacknowledged delivery, the type of packet that the node expects next from the client. The dictionary
-    /// stays small, because a client may have only a limited number of such deliveries.
+    /// The packet type that the client must send next, by the packet id of each unacknowledged message. The limit on
+    /// unacknowledged messages keeps this dictionary small.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
@@ -30,7 +30,7 @@ struct MQTTDeliveries {
     ///
     /// Returns nil and changes nothing in two cases:
     ///
-    /// - The delivery is a stored retained message. Only such deliveries have a `tag`.
+    /// - The message comes from the store of retained messages (it has a `tag`).
     /// - The message cannot be sent to this client.
     mutating func parts(of delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
         guard delivery.tag.isEmpty, let head = encode(delivery, encoder.version, at: now, with: encoder.head) else {
@@ -67,8 +67,8 @@ struct MQTTDeliveries {
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the broker refuses to record a client's PUBREC. If no delivery has this packet id, sends PUBREL
-    /// anyway, so that the client can forget the id.
+    /// Handles the broker's refusal to record a client's PUBREC. If the packet id is unknown, sends PUBREL anyway, so
+    /// that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

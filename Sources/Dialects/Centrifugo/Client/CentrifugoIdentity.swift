@@ -4,7 +4,7 @@ import Model
 /// Holds a connection's identity, and checks the tokens that the client sends.
 struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
-    /// Whether the web page that opened the connection may connect without a token.
+    /// Whether the request's `Origin` is allowed. A client from any other origin cannot connect without a token.
     private var isOriginAllowed: Bool
     /// The identity of the client. Before `connect`, it comes from the upgrade request, and is nil if that request was
     /// not authenticated.
@@ -60,10 +60,10 @@ struct CentrifugoIdentity {
         try adopt(token, at: now)
     }
 
-    /// Sets the expiry that the application has chosen through the server API.
+    /// Sets when the connection expires, as requested through the server API.
     mutating func expire(at time: WallTime?) { expiry = time }
 
-    /// The command that gives the session this identity.
+    /// The command that tells the broker who this client is.
     var command: Command {
         guard var principal else { return .refuse(.authenticationRequired) }
         principal.expiry = expiry.map { $0 + settings.connectionGrace }

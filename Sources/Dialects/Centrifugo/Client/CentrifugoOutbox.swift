@@ -1,7 +1,8 @@
 import Broker
 import Model
 
-/// Collects a conversation's steps, and remembers what each pending request to the broker is for.
+/// Collects what the connection must do next, such as frames to send. Also tracks the requests that await a reply from
+/// the broker.
 struct CentrifugoOutbox {
     let format: CentrifugoFormat
     private var steps: [DialectStep] = []
@@ -15,11 +16,10 @@ struct CentrifugoOutbox {
         case connect
         /// The next step in setting up a subscription.
         case subscription(TopicName)
-        /// A request that ends a subscription. `id` is the id of the client's command, or 0 if the server ends the
-        /// subscription.
+        /// Ends a subscription. `id` is that of the client's `unsubscribe` command, or 0 if the client did not ask for
+        /// it.
         case unsubscribe(id: UInt64)
-        /// A request for a client command whose result is known in advance. The client gets this result once the broker
-        /// has confirmed the request.
+        /// When the broker confirms the request, the client gets this prepared reply to its command `id`.
         case confirm(id: UInt64, CentrifugoField)
         case query(id: UInt64, CentrifugoQuery, CentrifugoChannel)
         case rpc(id: UInt64)
@@ -42,21 +42,21 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Makes a client's command count towards the rate limit. The broker counts only the requests that it receives. So
-    /// if the command has produced no request, this method sends the broker a ping in its place.
+    /// Counts a client's command towards the rate limit, even if the broker never sees the command. The broker enforces
+    /// the limit, so this method sends it a ping if the command produced no request.
     ///
     /// - Parameter first: the index in `steps` at which the command's steps begin.
     mutating func charge(unlessRequestedFrom first: Int) {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }
 
-    /// Removes and returns a request's purpose. Any further reply to the same request finds nil.
+    /// Removes a request from `pending` and returns its purpose. Returns nil if it is not pending.
     mutating func removePurpose(of reference: RequestReference) -> Purpose? {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }
 
-    /// Forgets the pending request that sets up the subscription to `topic`, so that its reply is ignored. Otherwise, a
-    /// later subscription to the same topic would receive that reply.
+    /// Discards the broker's outstanding reply for the setup of a subscription to `topic`. A new subscription to that
+    /// topic could otherwise mistake the reply for its own.
     mutating func cancelSetup(of topic: TopicName) {
         for (number, purpose) in pending {
             if case .subscription(let other) = purpose, other == topic { pending[number] = nil }

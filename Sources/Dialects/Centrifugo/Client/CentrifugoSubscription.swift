@@ -3,19 +3,18 @@ import Model
 
 /// A connection's subscription to one channel.
 ///
-/// The client must get the result of `subscribe`, which includes the recovered publications, before any push. So the
-/// setup has these steps:
+/// The client must get the reply to `subscribe`, with the messages that it missed, before it gets any live message. The
+/// setup therefore has four steps:
 ///
-/// 1. Subscribe with a condition that matches no message, so that nothing is delivered yet. The broker still checks
-///    permissions, creates the topic and adds the client to the channel's presence.
-/// 2. Read the current position, and the publications that the client has missed.
-/// 3. Send the result to the client.
-/// 4. Subscribe again without that condition, starting where the read ended.
+/// 1. Subscribe at the broker with a filter that matches nothing. This checks permissions, creates the topic and
+///    registers the client's presence, but delivers nothing yet.
+/// 2. Read the current position and the missed messages.
+/// 3. Send the reply to the client.
+/// 4. Subscribe again without the filter, starting where the read ended.
 struct CentrifugoSubscription {
     let channel: CentrifugoChannel
     let cause: Cause
-    /// The settings from the token or API call that authorized the subscription. The value is nil if the namespace's
-    /// options or the user's roles authorized it instead.
+    /// The settings from the subscription's token or server API call; nil if the client subscribed without either.
     var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
     /// The state that is needed only during setup; nil once the subscription is live.
@@ -42,7 +41,7 @@ struct CentrifugoSubscription {
         case joining, recovering, findingNewest
         /// The reply to `subscribe` can be sent.
         case ready
-        /// The reply to `subscribe` has been sent, and the pushes are being started.
+        /// The client has its reply to `subscribe`. The broker has not yet confirmed that live delivery has started.
         case starting
         case live
     }
@@ -53,7 +52,7 @@ struct CentrifugoSubscription {
         let filter: HeaderCondition?
         /// The position to report in the reply to `subscribe`.
         var position: Bookmark?
-        /// The publications after `position`; nil if no recovery took place or it failed.
+        /// The messages that the client missed, starting after `position`; nil if recovery was skipped or failed.
         var recovered: [Sequenced]?
         var heldPushes: [[UInt8]] = []
 
@@ -102,7 +101,7 @@ struct CentrifugoSubscription {
         setup = Setup(subscribe, request, filter)
     }
 
-    /// The size of the recovered publications that wait to be sent, in bytes.
+    /// The total size of the missed messages that are buffered for the client, in bytes.
     var heldBytes: Int { setup?.recovered?.reduce(0) { $0 + $1.record.payloadCount } ?? 0 }
 
     /// Whether a publication reached this node after the subscription began.
@@ -120,8 +119,8 @@ struct CentrifugoSubscription {
 
     /// Continues the setup after a reply from the broker.
     ///
-    /// - Parameter holdsPublications: whether recovered publications are included in the reply to `subscribe`. If
-    ///   false, they are sent as pushes after the reply.
+    /// - Parameter holdsPublications: true to put the messages that the client missed into the reply to `subscribe`;
+    ///   false to push them after that reply.
     mutating func advance(
         with reply: Reply, holdsPublications: Bool, _ outbox: inout CentrifugoOutbox
     ) throws(CentrifugoError) {
@@ -172,10 +171,11 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Nodes may order messages differently. Suppose that a client comes from another node. There it received the
-        // messages that this node numbers 9 and 10, but not number 8. The recovery delivers only 8. If the client kept
-        // 8 as its offset, the next recovery would deliver 9 and 10 again. So label the last recovered message with
-        // this node's newest offset, here 10.
+        // Give the last recovered message this node's newest offset, because nodes may order messages differently.
+        //
+        // Example: on node A, a client received the messages that node B numbers 9 and 10, but not 8. It reconnects to
+        // B, which sends it only 8. If the client stored 8 as its offset, it would get 9 and 10 again after its next
+        // reconnect. So B labels that message 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
@@ -194,9 +194,8 @@ struct CentrifugoSubscription {
         outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
     }
 
-    /// Returns the content of the message that tells the client about the subscription. Normally this is a
-    /// `SubscribeResult`. If the server API made the subscription, it is a `Subscribe` push, which has different field
-    /// numbers.
+    /// Builds the confirmation for the client: a `SubscribeResult`, or a `Subscribe` push if the subscription came from
+    /// the server API. The two use different Protobuf field numbers.
     func result(at now: WallTime) -> CentrifugoField.Value {
         let (position, isPush) = (isPositioned ? setup?.position : nil, cause == .serverAPI)
         var fields: [CentrifugoField] = [

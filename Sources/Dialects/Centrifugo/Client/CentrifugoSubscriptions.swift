@@ -8,8 +8,8 @@ struct CentrifugoSubscriptions {
     private(set) var connectingCount = 0
     private var connectBytes = 0
 
-    /// The size limit of the recovered publications in the reply to `connect`, in bytes. Once the limit is reached, the
-    /// remaining subscriptions get their recovered publications as pushes after the reply.
+    /// The reply to `connect` carries missed messages up to about this many bytes. The missed messages of further
+    /// channels are pushed after the reply.
     private static let connectByteLimit = 1 << 20
 
     /// Why the server ends a subscription. The raw value is the code that the client gets in the `unsubscribe` push.
@@ -20,7 +20,7 @@ struct CentrifugoSubscriptions {
         case expired
     }
 
-    /// The size of the recovered publications that wait to be sent, in bytes.
+    /// The total size of the missed messages that are buffered for the client, in bytes.
     var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.heldBytes } }
 
     subscript(topic: TopicName) -> CentrifugoSubscription? { subscriptions[topic] }
@@ -73,9 +73,10 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // A server-side subscription has failed. Close the connection if one of these is true:
-        // - The error is temporary. A client can retry a server-side subscription only by reconnecting.
-        // - The application asked for the subscription, so the failure must not go unnoticed.
+        // The client did not subscribe with a command, so it cannot get an error reply. Close the connection in two
+        // cases:
+        // - The error is temporary. Reconnecting is the client's only way to retry.
+        // - The backend asked for the subscription, so the failure must not go unnoticed.
         if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
     }
 
@@ -85,7 +86,7 @@ struct CentrifugoSubscriptions {
         return .map(subscriptions.sorted { $0.key < $1.key }.map { ($0.value.channel.name, $0.value.result(at: now)) })
     }
 
-    /// Starts the pushes after the reply to `connect`.
+    /// Starts live delivery for all subscriptions. Call it after sending the reply to `connect`.
     mutating func startAll(_ outbox: inout CentrifugoOutbox) {
         for topic in subscriptions.keys.sorted() { subscriptions[topic]?.start(&outbox) }
     }
@@ -129,11 +130,11 @@ struct CentrifugoSubscriptions {
     }
 }
 
-/// A queue of commands that cannot run yet, because `connect` or the subscription to their channel is still in
-/// progress. The queue is needed because clients send their next command without waiting for a reply.
+/// Commands that are waiting for an earlier `connect` or `subscribe` to finish. Clients send commands without waiting
+/// for replies, so a command can arrive too early to run.
 struct CentrifugoBacklog {
-    /// The waiting commands, grouped by topic. Each group waits until the subscription to its topic is set up. The
-    /// group with the key nil waits until `connect` has finished.
+    /// The waiting commands, by the topic whose subscription they wait for. Commands under the key nil wait for
+    /// `connect`.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private(set) var bytes = 0

@@ -24,7 +24,7 @@ struct CentrifugoCommand {
         case refresh(token: String)
         case publish(CentrifugoData?)
         case query(CentrifugoQuery)
-        /// The application subscribes the connection through the server API.
+        /// A `subscribe` call from the server API, made on behalf of this client.
         case serverSubscribe(CentrifugoGrant, since: CentrifugoPosition?)
         case serverUnsubscribe
     }
@@ -45,12 +45,12 @@ struct CentrifugoCommand {
 
     struct Subscribe {
         var token = ""
-        /// Where to recover from.
+        /// The client's last known position, after which missed messages are resent.
         var since: CentrifugoPosition?
         var wantsPosition = false
         var wantsRecovery = false
         var wantsJoinLeave = false
-        /// Whether a failed recovery is an error.
+        /// Whether the subscription fails if the missed messages cannot be recovered.
         var requiresRecovery = false
         /// The filter on tags, or why it is invalid.
         var filter: Result<HeaderCondition, Refusal>?

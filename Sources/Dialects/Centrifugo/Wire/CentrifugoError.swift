@@ -14,8 +14,7 @@ struct CentrifugoError: Error {
         case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
         case tooManyRequests = 111
         case unrecoverablePosition
-        /// The responder failed to handle an RPC. The responder is the client that answers the RPC. Centrifugo reserves
-        /// codes of 400 and above for applications.
+        /// An RPC failed in the client that handles it. Centrifugo leaves codes of 400 and above to applications.
         case responderFailed = 500
         case shutdown = 3001
         case serverError = 3004
@@ -64,7 +63,7 @@ struct CentrifugoError: Error {
         self.init(code, refusal.sentence)
     }
 
-    /// The error for a reply that is not the expected one.
+    /// Converts a refusal or an unexpected reply from the broker to an error.
     init(reply: Reply) {
         if case .refused(let refusal) = reply { self.init(refusal) } else { self.init(.internalServerError) }
     }

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// How messages are framed on a connection. The raw value identifies the ``EventEncoding``.
+/// How messages are framed on a connection. The raw value is the id of the matching ``EventEncoding``.
 enum CentrifugoFormat: UInt8 {
     /// JSON objects in text frames, one per line.
     case json = 30
@@ -50,8 +50,8 @@ enum CentrifugoFormat: UInt8 {
             }
         } else {
             parts = frame.split(separator: 0x0A, maxSplits: Self.commandLimit)
-            // Splitting at line breaks gave several parts. But if the whole frame is valid JSON, it is one command that
-            // spans several lines.
+            // Normally each line is one command. But if the whole frame is valid JSON, it is a single pretty-printed
+            // command.
             if parts.count > 1, (try? JSONView(parsing: frame)) != nil { parts = [frame[...]] }
         }
         guard (1...Self.commandLimit).contains(parts.count) else {

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Writes messages as publications.
+/// Encodes Roost messages in Centrifugo's `Publication` format.
 enum CentrifugoPublication {
     /// The header that holds the publisher's ``CentrifugoInfo``. Only messages from Centrifugo clients have it.
     static let infoHeader = ":centrifugo-info"
@@ -24,7 +24,7 @@ enum CentrifugoPublication {
         ]
     }
 
-    /// Converts messages to the list `publications` in the result of a history request or a recovery.
+    /// Encodes messages as the `publications` list of a history or recovery reply.
     static func list(_ items: [Sequenced], matching filter: HeaderCondition? = nil) -> CentrifugoField.Value {
         .list(
             items.compactMap { item in
@@ -42,7 +42,7 @@ struct CentrifugoInfo {
     var connection: CentrifugoData?
     var channel: CentrifugoData?
 
-    /// The info as it is stored. Clients of other protocols see this JSON as the member's presence state.
+    /// The stored form of both values. Clients of other protocols see this JSON as this client's presence state.
     var json: [UInt8] {
         [Self.stored(connection, "conn_info", "b64conn_info"), Self.stored(channel, "chan_info", "b64chan_info")].json
     }

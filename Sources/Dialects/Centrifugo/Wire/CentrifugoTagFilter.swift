@@ -1,6 +1,6 @@
 import Broker
 
-/// Converts a subscription's filter on tags (`FilterNode`) to a condition on headers.
+/// Converts a Centrifugo tag filter (`FilterNode`) to a filter on message headers.
 struct CentrifugoTagFilter {
     private var nodeCount = 0
 

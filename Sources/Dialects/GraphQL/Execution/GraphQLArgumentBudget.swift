@@ -1,5 +1,5 @@
-/// Limits the total size of a request's arguments before they are converted to the schema's types. The limit is needed
-/// because a small request can use a large variable or fragment thousands of times.
+/// Limits the total size of a request's arguments, counting every use of a variable or fragment. Without this limit, a
+/// small request could expand a large variable thousands of times.
 struct GraphQLArgumentBudget {
     private let variableSizes: [String: Int]
     private(set) var usedBytes = 0

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Reads the arguments of a field after coercion.
+/// Gives access to a field's arguments, which have already been converted to the schema's types.
 struct GraphQLArguments {
     let values: GraphQLCoercion.Values
 
@@ -28,8 +28,8 @@ struct GraphQLArguments {
         if case .int(let text) = value(name) { Int(text) } else { nil }
     }
 
-    /// Returns an argument as JSON. Returns the text `null` if the client passed null, and `nil` if the argument is
-    /// missing.
+    /// Returns an argument as JSON text, or `nil` if the client omitted it. An explicit null is returned as the text
+    /// `null`.
     func json(_ name: String) -> [UInt8]? {
         switch values[name] {
         case .json(let text): text
@@ -59,7 +59,7 @@ struct GraphQLArguments {
 
     func time(_ name: String) -> WallTime? { string(name).flatMap(Timestamp.time) }
 
-    /// Parses `since`. Accepts the same values as the protocol at `/live`.
+    /// Parses the argument `since`. It accepts the same values as in the `/live` protocol.
     func since() throws(GraphQLError) -> Command.Since? {
         guard let text = json("since"), text != Array("null".utf8) else { return nil }
         do {

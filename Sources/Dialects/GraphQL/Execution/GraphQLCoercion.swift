@@ -159,10 +159,9 @@ struct GraphQLCoercion {
         return values
     }
 
-    /// Converts a value that is written in the GraphQL document to the given input type.
+    /// Converts a literal in the GraphQL document to the given input type.
     ///
-    /// - Parameter variables: the values of the variables. Pass `nil` during validation, to accept every variable
-    ///   without checking its value.
+    /// - Parameter variables: the values of the variables. During validation, pass `nil` to skip checking them.
     func literal(
         _ value: GraphQLValue, as type: GraphQLTypeReference, variables: Values?, at location: GraphQLError.Location
     ) throws(GraphQLError) -> GraphQLValue {
@@ -253,7 +252,7 @@ struct GraphQLCoercion {
         case ("Int", .int(let text)): Int32(text) == nil ? nil : value
         case ("Float", .int(let text)), ("Float", .float(let text)): Double(text)?.isFinite == true ? value : nil
         case ("Long", .int(let text)): UInt64(text) == nil ? nil : value
-        // Format the number again, because `UInt64` accepts "+1" and "01", which are not valid JSON numbers.
+        // Normalize the digits. `UInt64` accepts "+1" and "01", but JSON does not.
         case ("Long", .string(let text)): UInt64(text).map { GraphQLValue.int(String($0)) }
         case ("DateTime", .string(let text)): Timestamp.time(text) == nil ? nil : value
         default: nil

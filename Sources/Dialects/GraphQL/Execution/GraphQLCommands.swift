@@ -68,7 +68,8 @@ enum GraphQLCommands {
             topic: try arguments.topic("topic"), payload: arguments.json("message") ?? [],
             event: arguments.string("event") ?? "new-message", key: arguments.string("key"),
             messageID: arguments.string("messageId"))
-        // A literal and the variables inside it each have a depth limit, but together they can exceed it.
+        // Check the nesting depth of the whole payload. A literal and its variables are checked separately, so together
+        // they can be too deep.
         do throws(JSONError) { _ = try JSONView(parsing: publish.payload) } catch {
             if case .tooDeep(_, let limit) = error {
                 throw GraphQLError("\"message\" may be nested at most \(limit) levels deep")
@@ -142,8 +143,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // The root field `topic` returns the whole description. Any other field, such as `subscribers` of a listed
-            // topic, returns one property of the description.
+            // This reply serves two kinds of field. The query `topic` needs the whole description, whereas a field such
+            // as `subscribers` needs just one property of it.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("the topic description lacks a field")

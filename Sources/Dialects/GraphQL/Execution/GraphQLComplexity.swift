@@ -1,13 +1,13 @@
 /// Estimates the cost of a request before it is executed.
 ///
-/// A field costs 1, a field that sends a command to the broker costs 10, and a page of history costs 500. The cost of
-/// the fields inside a list is multiplied by the list's maximum length. Introspection lists are an exception: their
-/// fields count only once, because the schema determines how long these lists are.
+/// A field costs 1, a field that sends a command to the broker costs 10, and a page of history costs 500. Inside a
+/// list, costs are multiplied by the list's maximum length. Introspection lists are not multiplied, because the client
+/// cannot influence their length.
 enum GraphQLComplexity {
     /// The cost of a field that sends a command to the broker.
     static let commandCost = 10
-    /// The cost of a page of history. The cost is the same for any number of messages, because even a short page can be
-    /// as large as a megabyte. All pages of a request stay in memory until the response is complete.
+    /// The cost of one page of history, regardless of its number of messages. It is high because even a few messages
+    /// can take a megabyte, which stays in memory until the response is complete.
     static let historyCost = 500
 
     static func check(

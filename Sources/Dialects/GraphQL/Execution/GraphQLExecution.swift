@@ -44,7 +44,7 @@ struct GraphQLExecution: Sendable {
         case done([UInt8])
     }
 
-    /// - Parameter root: for a subscription, the event to resolve the fields on; `nil` for queries and mutations.
+    /// - Parameter root: the event that a subscription is delivering; `nil` for queries and mutations.
     init(_ plan: GraphQLPlan, root: GraphQLObject? = nil) {
         self.plan = plan
         self.root = root ?? (plan.operation.kind == .mutation ? .mutation : .query)
@@ -83,8 +83,8 @@ struct GraphQLExecution: Sendable {
     /// A part of the response.
     private indirect enum Node {
         case null
-        /// The value is not known yet, because a reply from the broker is missing. A response that contains such a
-        /// value is discarded, and built again when the replies have arrived.
+        /// A placeholder for a value that awaits the broker's reply. The response is built again once the replies have
+        /// arrived.
         case pending
         case json([UInt8])
         case list([Node])
@@ -213,7 +213,7 @@ struct GraphQLExecution: Sendable {
         case (.list(let item), .list(let values)):
             var items: [Node] = []
             var propagatesNull = false
-            // Do not stop at an error, so that one round collects the commands for all elements.
+            // Continue after an error, so that the broker commands for all list elements are collected in one pass.
             for (index, each) in values.enumerated() {
                 do {
                     items.append(try complete(each, item, group, at: path + [.index(index)]))

@@ -4,8 +4,8 @@ struct GraphQLFieldCollection {
     let document: GraphQLDocument
     let variables: GraphQLCoercion.Values
 
-    /// All fields with the same response key. Their selections are merged; the name and arguments come from the first
-    /// field.
+    /// Fields that appear under the same key in the response. Their subfields are merged; the name and arguments come
+    /// from the first field.
     struct Group {
         let key: String
         var fields: [GraphQLDocument.Field]
@@ -30,7 +30,8 @@ struct GraphQLFieldCollection {
         return groups
     }
 
-    /// Returns equivalent selections without fragments, directives and repeated fields, at every level.
+    /// Rewrites selections recursively as plain fields: expands fragments, applies directives and merges repeated
+    /// fields.
     func simplified(_ sets: [[GraphQLDocument.Selection]], on typeName: String) -> [GraphQLDocument.Selection] {
         guard let type = RoostSchema.schema[typeName] else { return [] }
         return groups(of: sets, on: typeName).map { group in

@@ -93,8 +93,8 @@ enum GraphQLIntrospection: Sendable {
         }
     }
 
-    /// Resolves one of the introspection fields that all schema elements have, such as `name`. The elements are fields,
-    /// arguments, enum values and directives. Nothing in the schema is deprecated.
+    /// Resolves the introspection fields that are the same for all kinds of schema element, such as `name`.
+    /// `isDeprecated` is always false.
     private static func common(_ field: String, _ name: String, _ description: String?) -> GraphQLResolved {
         switch field {
         case "name": .text(name)

@@ -6,11 +6,11 @@ import Model
 enum GraphQLObject: Sendable {
     case query
     case mutation
-    /// The event of a subscription to messages.
+    /// A message that is delivered to a subscription.
     case messageEvent(Sequenced)
     case metricsEvent(NodeFigures)
     case presenceEvent(GraphQLPresence)
-    /// A notice to a subscriber, such as a new cursor. It has no event, so the subscription's root field is null.
+    /// A notice to a subscriber, such as a new cursor. It carries no data, so the subscription's root field is null.
     case notice
     case topic(TopicDefinition)
     case topicDescription(TopicDescription)
@@ -61,8 +61,8 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the broker's reply to a command. If `isOfObject` is true, the command runs once for the
-    /// object, and several fields read the same reply. Otherwise the command runs for this field alone.
+    /// The value comes from the broker's reply to a command. If `isOfObject` is true, several fields of the object
+    /// share one reply.
     case ask(Command, isOfObject: Bool = false)
 }
 

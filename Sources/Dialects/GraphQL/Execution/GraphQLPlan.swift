@@ -43,18 +43,17 @@ struct GraphQLRequest: Sendable {
 /// A parsed and validated request that is within the limits and ready to execute.
 struct GraphQLPlan: Sendable {
     let operation: GraphQLDocument.Operation
-    /// The selections to execute. A subscription executes them for every event, so its selections are simplified here,
-    /// once.
+    /// The selections to execute. For a subscription, their fragments are expanded in advance, because they run for
+    /// every event.
     let selections: [GraphQLDocument.Selection]
     let collection: GraphQLFieldCollection
     let limits: GraphQLLimits
-    /// A key made of the document, the operation name and the variables. Plans with the same key produce the same
+    /// The document, the operation name and the variables, concatenated. Plans with the same key produce the same
     /// results.
     let key: [UInt8]
     /// The plan's estimated memory use in bytes. It counts towards the connection's limits.
     ///
-    /// The estimate is the size of the syntax tree plus the size of the request text. If the arguments are larger than
-    /// the text once their variables are expanded, their size is used instead of the text's.
+    /// It covers the syntax tree, plus either the request text or the expanded arguments, whichever is larger.
     let size: Int
 
     private static func fieldCount(of selections: [GraphQLDocument.Selection]) -> Int {
@@ -104,7 +103,8 @@ struct GraphQLPlan: Sendable {
         key =
             Array("\(request.operationName ?? "")\0\(request.query)\0".utf8)
             + (request.variables.map { Array($0.bytes) } ?? [])
-        // Simplifying expands the fragments, so the selections can be much larger than the document.
+        // A subscription stores its selections with fragments expanded, which can take much more memory than the
+        // document.
         let expandedTokens = operation.kind == .subscription ? 2 * Self.fieldCount(of: selections) : 0
         size = max(key.count, budget.usedBytes) + (document.tokenCount + expandedTokens) * Self.tokenBytes
     }

@@ -78,8 +78,7 @@ struct GraphQLValidator {
         }
     }
 
-    /// - Parameter state: has an entry for each fragment seen so far: false while the fragment is being visited, and
-    ///   true once the visit has finished.
+    /// - Parameter state: false for fragments that are being visited, true for those that are done.
     private mutating func visit(_ name: String, _ state: inout [String: Bool]) throws(GraphQLError) {
         guard state[name] == nil, let fragment = document.fragments[name] else { return }
         state[name] = false
@@ -150,7 +149,7 @@ struct GraphQLValidator {
 
     // MARK: Selections
 
-    /// Checks the merged selections of one object, and returns the number of response keys.
+    /// Checks the selections on one object. Returns the number of distinct keys that they produce in the response.
     @discardableResult
     private mutating func check(
         _ sets: [[GraphQLDocument.Selection]], of type: GraphQLType, depth: Int
@@ -183,8 +182,8 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Fragments also count towards the limit on visited fields. Otherwise a request could cause too much work:
-            // thousands of fields could each use a fragment that includes thousands of other fragments.
+            // Count fragments as well as fields. Otherwise thousands of fields could each use a fragment that includes
+            // thousands of other fragments, without reaching the limit.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(
@@ -343,7 +342,7 @@ struct GraphQLValidator {
         }
     }
 
-    /// Checks that all variables are defined and have a matching type (§5.8.3, 5.8.5).
+    /// Checks that every variable in `value` is defined and has the expected type (§5.8.3, 5.8.5).
     private mutating func checkVariables(
         in value: GraphQLValue, as type: GraphQLTypeReference, hasDefault: Bool, at location: GraphQLError.Location
     ) throws(GraphQLError) {

@@ -99,7 +99,7 @@ indirect enum GraphQLTypeReference: Equatable, Sendable, CustomStringConvertible
     }
 }
 
-/// A value in a document (§2.9) or in a variable.
+/// A literal in a document (§2.9), or the value of a variable.
 indirect enum GraphQLValue: Equatable, Sendable {
     case null
     case bool(Bool)
@@ -113,7 +113,7 @@ indirect enum GraphQLValue: Equatable, Sendable {
     /// An object. Its members keep the order that they have in the document.
     case object([Member])
     case variable(String)
-    /// JSON as the client sent it, for scalars that accept any value.
+    /// The value of a `JSON` scalar, exactly as the client sent it.
     case json([UInt8])
 
     struct Member: Equatable, Sendable {
@@ -121,8 +121,8 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let value: GraphQLValue
     }
 
-    /// Estimates this value's size in bytes. `variables` gives the size of each variable. Every value, including a
-    /// nested one, counts 16 extra bytes, because even an empty value takes time and memory.
+    /// Estimates this value's size in bytes. Adds 16 bytes for every nested value and for the value itself, so that
+    /// empty values are not free. `variables` gives the size of each variable.
     func size(variables: [String: Int] = [:]) -> Int {
         let content: Int =
             switch self {

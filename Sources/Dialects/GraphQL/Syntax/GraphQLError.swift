@@ -9,7 +9,7 @@ struct GraphQLError: Error, Equatable, Sendable {
     var locations: [Location] = []
     /// The path of the field in the response; empty for errors that affect the whole request.
     var path: [PathPart] = []
-    /// The error code in `extensions`. All protocols share the same codes.
+    /// The error code in `extensions`. Roost's other protocols use the same codes.
     var code: String
     /// Additional fields of `extensions`.
     var details: [Detail] = []

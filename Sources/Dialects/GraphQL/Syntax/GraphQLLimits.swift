@@ -11,16 +11,15 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
-    /// The maximum number of fields and fragments that one pass over a request may visit. The limit on ``complexity``
-    /// is not enough, because the complexity does not count repeated fields, skipped fields or the length of
-    /// introspection lists.
+    /// The maximum number of fields and fragments visited during execution. It bounds the work that ``complexity`` does
+    /// not count: repeated fields, skipped fields and the items of introspection lists.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
     /// The maximum length of a name or an alias.
     static let nameBytes = 255
     /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
     static let argumentBytes = 4 << 20
-    /// The maximum number of list items in all variables. Lists inside a value of type `JSON` do not count.
+    /// The maximum total number of list items in a request's variables, not counting lists inside `JSON` values.
     static let listItems = 100_000
     /// The maximum number of fields and fragments in a subscription. The limit is low, because the node processes all
     /// of them again for each event.
@@ -28,9 +27,9 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// How many times a subscription may select the same field under different aliases. Without this limit, a client
     /// could make each event contain many copies of the published message.
     static let subscriptionAliases = 2
-    /// The maximum total size of a connection's subscriptions.
+    /// The memory limit for all subscriptions of one connection, in bytes.
     static let subscriptionBytes = 4 << 20
-    /// The maximum total size of a connection's unanswered queries and mutations.
+    /// The memory limit for all pending queries and mutations of one connection, in bytes.
     static let unansweredBytes = 32 << 20
 
     package init() {}

@@ -8,7 +8,6 @@ struct GraphQLParser {
     private var tokensLeft: Int
     private var nesting = 0
 
-    /// Parses a document.
     static func parse(_ text: String, limits: GraphQLLimits) throws(GraphQLError) -> GraphQLDocument {
         var parser = try GraphQLParser(text, limits: limits)
         var document = try parser.document()
