@@ -1,7 +1,7 @@
 import Model
 
-/// The unique id of a message, which is the same in every protocol. The id is the base64url encoding of the message's
-/// origin (the process that wrote the message) and timestamp.
+/// A message's unique id, which is the same in every protocol. It consists of the process that wrote the message and
+/// the message's timestamp, in base64url.
 package enum MessageIdentifier {
     /// The length of an id in bytes.
     package static let length = 32

@@ -1,10 +1,9 @@
 import Broker
 
-/// Counts a client's messages that give the broker no work, such as empty messages, invalid messages and pings.
+/// Counts a client's no-op messages: those that give the broker no work, such as pings and empty or invalid messages.
 ///
-/// These messages can be very short, but most of them need a reply, so a client could cheaply keep the node busy. In
-/// every protocol, they therefore count towards the rate limit. After a few hundred of them, the connection also yields
-/// to other connections.
+/// They are cheap to send, but most need a reply, so a client could use them to keep the node busy. To prevent that,
+/// they count towards the rate limit, and the connection yields to other connections after a few hundred of them.
 package struct NoOpMessages {
     /// How many of these messages a connection handles before it yields to other connections.
     package static let turnLimit = 256
@@ -18,14 +17,14 @@ package struct NoOpMessages {
     /// Whether the connection must yield to other connections.
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
-    /// Counts a client's message if it gave the broker no work. `requests` is what the message was translated to. Each
-    /// ping or refusal in the list adds one to the count. An empty list also adds one.
+    /// Counts the no-ops among the requests that were parsed from one client message. Each ping or refused request
+    /// counts as one, and so does an empty list.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
         for request in requests { note(request) }
     }
 
-    /// Counts a client's message if it gave the broker no work. `steps` is what the message was translated to.
+    /// Counts a client's message if it is a no-op, judging by the steps that it produced.
     package mutating func note(_ steps: [DialectStep]) {
         var hasRequest = false
         for step in steps {
@@ -40,15 +39,16 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts a client's binary message if it gave the broker no work. A non-empty message that produced no `steps` is
-    /// not counted, because it may be only part of a packet. MQTT.js, for example, sends one packet in several
-    /// messages.
+    /// Counts a client's binary message if it is a no-op.
+    ///
+    /// A non-empty message that produced no steps is not counted, because it may be the first part of a packet.
+    /// MQTT.js, for example, splits one packet into several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }
     }
 
-    /// Returns how many messages the caller must charge to the rate limit, and resets that number. These messages
-    /// caused no request, so the broker has not charged them itself.
+    /// Returns the number of messages to charge to the rate limit, and resets it. These messages never reached the
+    /// broker, so the caller must charge them.
     package mutating func drainCharges() -> Int { exchange(&uncharged, with: 0) }
 
     private mutating func note(_ request: Request) {

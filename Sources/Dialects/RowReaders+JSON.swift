@@ -3,8 +3,8 @@ import JSON
 import Model
 
 extension RowDraft.Readers {
-    /// Parses the attribute `readers` of a publish: `{"users": […], "groups": […]}`. `null` means everyone who may read
-    /// the table. If the attribute is missing, the row's existing list of readers stays unchanged.
+    /// Parses the `readers` attribute of a publish: `{"users": […], "groups": […]}`. If it is `null`, everyone who may
+    /// read the table may read the row. If it is missing, the row keeps its current readers.
     package init(_ view: JSONView?) throws(Refusal) {
         guard let view else {
             self = .kept

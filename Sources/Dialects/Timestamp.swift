@@ -48,8 +48,8 @@ package enum Timestamp {
     private static let first = CivilDate(year: -999_999, month: 1, day: 1).days * 86_400_000
     private static let last = CivilDate(year: 1_000_000, month: 1, day: 1).days * 86_400_000 - 1
 
-    /// Parses `YYYY-MM-DDThh:mm:ss`, an optional fraction of 1 to 9 digits (truncated to milliseconds), and `Z` or
-    /// `±hh:mm`.
+    /// Parses a time such as `2026-11-21T07:09:50.123Z`. The fraction is optional, has 1 to 9 digits, and is truncated
+    /// to milliseconds. The zone is `Z` or `±hh:mm`.
     package static func time(_ text: String) -> WallTime? {
         var scanner = Scanner(bytes: Array(text.utf8))
         guard let year = scanner.number(4), scanner.skip("-"), let month = scanner.number(2), scanner.skip("-"),

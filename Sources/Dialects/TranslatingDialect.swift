@@ -1,7 +1,7 @@
 import Broker
 
-/// A protocol that translates directly: a client's message becomes requests, a reply becomes text messages, and a
-/// notice becomes at most one text message.
+/// A wire protocol that maps directly to the broker's API. Client messages become requests, and the broker's replies
+/// and notices become text messages (at most one per notice).
 package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a text message, in order. An invalid message results in a `.refuse` request.
     func requests(for text: [UInt8]) -> [Request]

@@ -5,17 +5,18 @@ import Model
 package struct MQTTSettings: Sendable {
     /// The longest time that a session is kept without a connection; default 7 days.
     package var sessionExpiry: Duration = .seconds(7 * 86_400)
-    /// The longest keep-alive that the node wants; default 60 s. If an MQTT 5 client requests more, the node asks it to
-    /// use this value instead.
+    /// The longest keep-alive that an MQTT 5 client gets; default 60 s. If a client requests more, CONNACK tells it to
+    /// use this value.
     package var keepAlive: Duration = .seconds(60)
     /// The time limit from opening a connection until the node sends CONNACK; default 10 s.
     package var connectLimit: Duration = .seconds(10)
 
     package init() {}
 
-    /// The default settings for a topic that an MQTT client creates. Such a topic keeps messages only for
-    /// ``sessionExpiry``. Older messages are of no use: MQTT clients cannot read history, and an offline client's
-    /// session expires within that time.
+    /// The default settings for a topic that an MQTT client creates.
+    ///
+    /// The topic keeps messages for as long as an offline session lasts (``sessionExpiry``). No MQTT client needs older
+    /// messages, because MQTT has no way to read history.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
@@ -28,8 +29,8 @@ extension ConversationContext {
     var mqttPacketLimit: Int { (node.limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
 }
 
-/// A CONNECT that is not answered yet. The client authenticates first, and then the node opens the consumer (the stored
-/// session) for the client id.
+/// Handles a client's CONNECT in two steps: it authenticates the client, and then opens the consumer that stores the
+/// client's session.
 final class MQTTHandshake {
     /// The maximum length of a client id in bytes.
     private static let clientIDLimit = 1_000
@@ -41,8 +42,7 @@ final class MQTTHandshake {
     let connectionName: String
     /// How long the session is kept without a connection.
     let expiry: Duration
-    /// Whether the credentials have been checked and the handshake is waiting for the consumer (the stored session) to
-    /// open.
+    /// Whether authentication is done and the handshake is now opening the client's session.
     private(set) var isOpening = false
     private let settings: MQTTSettings
 
@@ -68,8 +68,8 @@ final class MQTTHandshake {
 
     private var clientID: String { connect.clientID.isEmpty ? connectionName : connect.clientID }
 
-    /// Authenticates the client with the password in CONNECT. The password may be a token. If CONNECT has no password,
-    /// the connection keeps its current principal.
+    /// Authenticates the client with the password or token in CONNECT. If there is none, the client keeps the identity
+    /// that its connection already has.
     func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard let bytes = connect.password, !bytes.isEmpty else { return try openConsumer(&turn) }
         let password = String(decoding: bytes, as: UTF8.self)
@@ -80,7 +80,7 @@ final class MQTTHandshake {
         }
     }
 
-    /// A JSON Web Token has three parts. The first is a JSON object in base64url.
+    /// Whether the bytes look like a JSON Web Token: three parts separated by dots, with a base64url JSON object first.
     private static func isToken(_ bytes: [UInt8]) -> Bool {
         let parts = bytes.split(separator: UInt8(ascii: "."), maxSplits: 3, omittingEmptySubsequences: false)
         guard parts.count == 3, let header = base64URLDecode(parts[0]) else { return false }

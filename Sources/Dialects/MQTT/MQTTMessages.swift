@@ -1,14 +1,15 @@
 import Broker
 import Model
 
-/// The reserved headers in which a message keeps its MQTT fields.
+/// The names of the reserved message headers that store MQTT-specific fields.
 enum MQTTHeader {
     /// The message's QoS, as one byte. Messages from other protocols lack this header, and are delivered with the
     /// subscription's QoS.
     static let qos = ":mqtt-qos"
     /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
     static let properties = ":mqtt-properties"
-    /// The prefix for user properties whose names start with `:`. Such names are reserved for internal headers.
+    /// The prefix added to a user property whose name starts with `:`. Without it, the property would be mistaken for a
+    /// reserved header.
     static let userPrefix = ":mqtt-user"
     /// The original MQTT topic name. A message has this header only if the name was too long and had to be shortened.
     static let name = ":name"
@@ -61,8 +62,8 @@ extension MQTTPacket.Publish {
         if let stored = message.header(MQTTHeader.properties) {
             var reader = MQTTFieldReader(stored[...])
             do { properties = try MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) } catch {
-                // A node with a newer version may have stored properties that this node does not know. Deliver the
-                // message without the stored properties.
+                // The properties may come from a newer version of Roost. If this node cannot parse them, it delivers
+                // the message without them.
             }
         }
         if let expiry = message.expiry {
@@ -80,8 +81,8 @@ extension MQTTPacket.Publish {
 }
 
 extension EventEncoding {
-    /// Encodes PUBLISH at QoS 0. All QoS 0 subscriptions without options receive the same bytes, if they use the same
-    /// MQTT version.
+    /// Encodes an event as a QoS 0 PUBLISH. The bytes are shared by all QoS 0 subscriptions that use this MQTT version
+    /// and have no options.
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
             let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }

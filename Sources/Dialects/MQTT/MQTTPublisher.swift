@@ -6,16 +6,18 @@ import Model
 struct MQTTPublisher {
     /// The Receive Maximum that the node announces.
     ///
-    /// Many clients ignore this value, so the node is lenient: when this many of a client's packets are unanswered, the
-    /// node pauses reading instead of disconnecting. But the node does disconnect a client that has too many QoS 2
-    /// messages waiting for PUBREL.
+    /// Many clients ignore this limit, so the node does not disconnect a client that has too many unanswered packets.
+    /// It pauses reading instead.
+    ///
+    /// QoS 2 messages that wait for PUBREL are the exception: a client that has too many of them is disconnected.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
     /// The longest topic name that can have an alias, in bytes. Without this limit, a tiny packet with an alias could
     /// make the node process a very long name.
     static let aliasedNameLimit = 1_024
-    /// The node stops reading from a client if the messages in `held` exceed this size, in bytes.
+    /// The limit for the total size of the messages in `held`, in bytes. Above it, the node stops reading from the
+    /// client.
     private static let heldByteLimit = 1 << 20
 
     private let settings: MQTTSettings
@@ -23,8 +25,7 @@ struct MQTTPublisher {
     /// because escaping a long name is expensive.
     private var aliases: [UInt32: (name: String, topic: TopicName?)] = [:]
     private var exchanges: MQTTExchanges
-    /// The progress of saving the state of the QoS 2 messages. It is nil if the session is not persistent, because only
-    /// persistent sessions save this state.
+    /// Tracks the saving of the QoS 2 state. It is nil for a non-persistent session, which saves nothing.
     private var saves: Saves?
     /// Actions that wait until the state of the QoS 2 messages is saved. Later messages are queued behind these
     /// actions, to keep the order.
@@ -34,8 +35,8 @@ struct MQTTPublisher {
     /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0
 
-    /// Counts the operations that save the state of the client's QoS 2 messages. Only one operation runs at a time. A
-    /// change that happens during an operation is saved by the next operation.
+    /// Counts how often the client's QoS 2 state is saved. Only one save runs at a time. If the state changes during a
+    /// save, another save follows.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0
@@ -61,7 +62,7 @@ struct MQTTPublisher {
         saves = isLasting ? Saves() : nil
     }
 
-    /// Whether further packets must wait.
+    /// Whether the publisher is at its limits, so that the client's next packets must wait.
     var isFull: Bool { max(answers.count, held.count) >= Self.receiveMaximum || heldBytes > Self.heldByteLimit }
 
     mutating func publish(_ packet: MQTTPacket.Publish, _ turn: inout MQTTTurn) throws(MQTTFailure) {
@@ -97,8 +98,8 @@ struct MQTTPublisher {
 
     /// Handles the outcome of a publish.
     ///
-    /// - Throws: if the broker refused the publish for a temporary reason. Throwing closes the connection, which makes
-    ///   the client retry: clients resend a message only after reconnecting.
+    /// - Throws: if the broker refused the publish for a temporary reason. The error closes the connection on purpose,
+    ///   because MQTT clients resend a message only after they reconnect.
     mutating func answer(
         _ number: UInt32, refusal: Refusal?, isExplained: Bool = true, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
@@ -140,8 +141,8 @@ struct MQTTPublisher {
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Returns the number of the save operation that will store the latest change to the QoS 2 state. Returns 0 if this
-    /// session does not save that state.
+    /// Marks the QoS 2 state as changed, and returns the number of the save that will store the change. Returns 0 for a
+    /// non-persistent session.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1
@@ -173,9 +174,10 @@ struct MQTTPublisher {
         }
     }
 
-    /// Handles the packet's topic alias (§3.3.2.3.4). If the packet also has a topic name, stores the name for that
-    /// alias. Otherwise fills in the stored name. Returns the broker's name for the topic; nil if the packet has no
-    /// alias.
+    /// Handles the packet's topic alias (§3.3.2.3.4). A packet with a topic name defines the alias. A packet without
+    /// one gets its name from the alias.
+    ///
+    /// - Returns: the broker's name for the topic, or nil if the packet has no alias.
     private mutating func resolveAlias(in packet: inout MQTTPacket.Publish) throws(MQTTFailure) -> TopicName? {
         guard let alias = packet.properties.number(.topicAlias) else { return nil }
         guard (1...Self.aliasMaximum).contains(alias), packet.topic.utf8.count <= Self.aliasedNameLimit else {

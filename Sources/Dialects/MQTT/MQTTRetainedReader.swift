@@ -14,8 +14,8 @@ struct MQTTRetainedReader {
     private var current: MQTTSubscriptions.Granted?
     /// The subscriptions that still need their retained messages. A cancelled subscription is removed from this set.
     private var wanted: Set<ConsumerSubscription.ID> = []
-    /// The number of retained messages in the queue of the client's consumer (its stored session). Messages wait there
-    /// while the client has too many unacknowledged deliveries.
+    /// The number of retained messages that are queued for the client but not yet sent. They queue up while the client
+    /// has too many unacknowledged deliveries.
     private var enqueued = 0
 
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {
@@ -46,7 +46,7 @@ struct MQTTRetainedReader {
         }
     }
 
-    /// Called when the consumer has delivered or dropped an enqueued message.
+    /// Called when a queued retained message has been delivered or dropped.
     mutating func dequeued(_ turn: inout MQTTTurn) {
         enqueued = max(0, enqueued - 1)
         readNext(&turn)

@@ -22,9 +22,9 @@ struct MQTTSession {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
-        // The broker's fan-out sends the same bytes to all subscribers. It does not store messages for an offline
-        // client, and it cannot skip a message that is too large for one client. So a session may use fan-out only if
-        // it is new, is not persistent, and accepts packets of every allowed size.
+        // The broker's fan-out sends the same bytes to all subscribers. It cannot store messages for an offline client,
+        // or skip a message that is too large for one client. So fan-out is only for new, non-persistent sessions that
+        // accept the largest packets.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
@@ -117,8 +117,8 @@ struct MQTTSession {
     /// handles.
     mutating func saveIfNeeded(_ turn: inout MQTTTurn) { publisher.saveIfNeeded(&turn) }
 
-    /// Releases the consumer (the stored session) without waiting for the socket to close, so that the will is
-    /// published on time.
+    /// Closes the client's session in the broker. This does not wait for the socket to close, because that could delay
+    /// the will message.
     mutating func close(expiry: Duration? = nil, keepsWill: Bool, _ turn: inout MQTTTurn) {
         publisher.connectionEnded(&turn)
         turn.request(.consumer(.close(expiry: expiry, keepsWill: keepsWill)))

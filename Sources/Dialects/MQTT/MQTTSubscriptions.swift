@@ -26,7 +26,7 @@ struct MQTTSubscriptions {
         var codes: [UInt8]
         /// The requested subscriptions, by their position in the packet. Refused ones are removed.
         var granted: [Int: Granted] = [:]
-        /// The positions in the packet of those filters that the client's consumer (its stored session) handles.
+        /// The indexes of the packet's filters that use the client's stored session rather than the broker's fan-out.
         var ofConsumer: [Int] = []
         var unanswered = 0
         var sentence: String?
@@ -42,8 +42,7 @@ struct MQTTSubscriptions {
     /// right after a SUBSCRIBE waits until the subscription is active, so the client receives its own message.
     var isChanging: Bool { change != nil }
 
-    /// Whether the client has a subscription to exactly this topic (no wildcards) that uses the broker's fan-out.
-    /// Subscriptions that use the client's consumer do not count.
+    /// Whether the client subscribes to this topic by its exact name, through the broker's fan-out.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
@@ -89,11 +88,11 @@ struct MQTTSubscriptions {
         start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
     }
 
-    /// Handles a reply from the broker. Once all replies have arrived, answers the client and returns the granted
-    /// subscriptions.
+    /// Handles one of the broker's replies to a SUBSCRIBE or UNSUBSCRIBE. After the last reply, it answers the client
+    /// and returns the granted subscriptions.
     ///
-    /// - Parameter index: which of the packet's filters the reply is for. It is nil if the reply comes from the
-    ///   client's consumer (its stored session), which answers for several filters at once.
+    /// - Parameter index: the index of the filter that the reply is for. It is nil for the consumer's reply, which
+    ///   covers several filters.
     mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
         guard let positions = index.map({ [$0] }) ?? change?.ofConsumer else { return [] }
         switch reply {
@@ -129,9 +128,8 @@ struct MQTTSubscriptions {
         _ = acknowledgeIfAnswered(&turn)
     }
 
-    /// Called after the client's consumer (its stored session) has subscribed to a filter. If the client also has a
-    /// fan-out subscription to the same filter, ends that subscription. The consumer is already subscribed at this
-    /// point, so no message is lost [MQTT-3.8.4-4].
+    /// Ends a fan-out subscription that has just been replaced by a consumer subscription to the same filter. The new
+    /// subscription is already active, so no message is lost [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil
@@ -139,14 +137,14 @@ struct MQTTSubscriptions {
         change?.granted[position]?.isNew = isNewToConsumer && !isReplaced
     }
 
-    /// Refuses one filter. If the refusal is temporary, closes the connection instead, because clients do not retry a
-    /// refused filter.
+    /// Refuses one filter.
+    ///
+    /// - Throws: if the reason is temporary. This closes the connection, so that the client reconnects and tries again.
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }
-        // Report every failure except `quotaExceeded` as `unspecified` (0x80), because that is the only failure code
-        // that clients of all versions recognize. The Reason String has the details. For clients older than MQTT 5, the
-        // encoder also changes `quotaExceeded` to 0x80.
+        // Use the generic code 0x80, which clients of all versions recognize, and put the details in the Reason String.
+        // Only `quotaExceeded` keeps its own code. (The encoder changes it to 0x80 for MQTT 3.)
         change?.codes[position] = (reason == .quotaExceeded ? reason : .unspecified).rawValue
         change?.granted[position] = nil
         change?.sentence = refusal.sentence

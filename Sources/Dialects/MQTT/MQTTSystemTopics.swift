@@ -9,7 +9,7 @@ struct MQTTSystemTopics {
     private var sent: [TopicName: String] = [:]
     private var isFollowing = false
 
-    /// Ignores filters outside `$SYS`.
+    /// Subscribes to the `$SYS` topics that match the filter. Other filters are ignored.
     mutating func subscribe(_ filter: TopicFilter, _ options: MQTTSubscription.Options, _ turn: inout MQTTTurn) {
         guard filter.text.utf8.starts(with: "$SYS/".utf8) else { return }
         filters[filter] = options

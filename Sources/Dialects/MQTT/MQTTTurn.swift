@@ -20,8 +20,8 @@ struct MQTTTurn {
 
     init(_ encoder: MQTTEncoder) { self.encoder = encoder }
 
-    /// The collected steps. Requests come last, because the broker may answer a request at once. If requests came
-    /// first, the client could receive those answers before the packets collected here.
+    /// The collected steps, with the requests last. The broker may answer a request at once, and that answer must not
+    /// overtake the packets collected here.
     var steps: [DialectStep] {
         var steps: [DialectStep] = packets.isEmpty ? [] : [.sendBinary(packets)]
         steps += controls

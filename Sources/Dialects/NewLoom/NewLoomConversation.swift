@@ -4,18 +4,19 @@ import Model
 
 /// One client's conversation in NewLoom's WebSocket API, at `/ws/chat/` or `/ws/streams/`.
 ///
-/// Chat `n` is the topic `chat/n`, and stream `n` is the topic `streams/n`. An id is one level of a topic name. When a
-/// client connects, it is subscribed to all chats or streams that it may read, including future ones. The client's
-/// messages are queued until that subscription is active.
+/// Chat 7 is the topic `chat/7`, and stream 7 is the topic `streams/7`. A client is automatically subscribed to all
+/// chats or streams that it may read, including future ones. The node queues the client's messages until that
+/// subscription is active.
 ///
-/// If a client sends a message to a chat that does not exist, the chat is created, provided that the user may create
-/// it. Typing indicators are never stored, and they are ignored if the chat does not exist. Messages of type `message`
-/// and `status` are stored. A `status` message is stored with the event name `status`.
+/// A message to a missing chat creates the chat, if the user has that right. A typing indicator for a missing chat is
+/// ignored. Messages of type `message` and `status` are stored, the latter under the event name `status`. Typing
+/// indicators are not stored.
 ///
-/// NewLoom's documentation does not define these details:
-/// - `status` has a `chat_id`.
-/// - For a message published at another endpoint, `content` is the payload's `content` or `text` field. If the payload
-///   has neither field, `content` is the whole payload. If the publisher is anonymous, `user` is the payload's `name`.
+/// NewLoom's documentation leaves some details open. Roost handles them as follows:
+/// - A `status` message has a `chat_id`.
+/// - A message that was published through another API may have any payload. Its `content` is the payload's `content` or
+///   `text` field, or else the whole payload.
+/// - If the publisher is anonymous, `user` is the payload's `name` field.
 /// - Other events are `{"type":"event","event","chat_id","data"}`. Lost messages are reported with `{"type":"gap",…}`.
 /// - Errors start with NewLoom's text, followed by the reason.
 /// - A client with an invalid token is accepted, receives a `connection_error`, and is disconnected (1008).
@@ -57,7 +58,7 @@ package final class NewLoomConversation: TranslatingDialect {
     private var heldRequestBytes = 0
     /// Requests to send to the broker once the current reply has been handled.
     private var requestsToSend: [Request] = []
-    /// Publishes awaiting a reply, by request number.
+    /// The publish commands that wait for a reply, by request number.
     private var messages: [UInt32: Command.Publish] = [:]
     private var lastNumber: UInt32 = 0
 
@@ -162,9 +163,8 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // When a topic is missing, the code below sends two requests at once: create the topic, and publish again. If
-        // the creation fails, the client gets that error and the entry in `messages` is removed. The second publish
-        // then fails too, but must not produce another error.
+        // Report each failed message only once. If its topic was missing and could not be created, the client already
+        // has that error and the entry in `messages` is gone. Ignore the retried publish, which fails too.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

@@ -49,8 +49,8 @@ enum NewLoomEvents {
         let payload = content(of: message)
         let id = self.id(of: message.topic, .streams, in: payload)
         let time = Timestamp.text(item.record.time.wall)
-        // The type is normally the event's name. But a message with the default name, "new-message", may have a payload
-        // in NewLoom's own format. For such a message, use the payload's `type` field.
+        // Use the event name as the type. If the message has only the default event name, use the `type` field of its
+        // payload instead.
         let type = message.event == "new-message" ? payload?["type"]?.string ?? "" : message.event
         guard let payload, payload.kind == .object else { return other(message, .streams, id) }
         switch type {
@@ -94,8 +94,8 @@ enum NewLoomEvents {
         }
     }
 
-    /// Returns the id of a chat or stream as JSON. The id comes from the topic name: `chat/7` gives the number `7`, and
-    /// `chat/a` gives the string `"a"`. If the payload has the same id, keeps the payload's form, such as `"7"`.
+    /// Returns the id of a chat or stream as JSON: the number `7` for the topic `chat/7`, or the string `"a"` for
+    /// `chat/a`. If the payload writes the id as the string `"7"`, that form is kept.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }
@@ -142,8 +142,9 @@ enum NewLoomEvents {
         message.publisher.isEmpty ? payload?["name"]?.string ?? "" : message.publisher
     }
 
-    /// Writes an object's fields, except `type` and `stream_id`, which the envelope already has.
-    /// If the object has no `timestamp` field, adds one with the value of `time`.
+    /// Writes an object without its `type` and `stream_id` fields, which the enclosing message already has.
+    ///
+    /// - Parameter time: the `timestamp` to add if the object has none.
     private static func members(_ view: JSONView, adding time: String? = nil, to writer: inout JSONWriter) {
         guard view.kind == .object else { return writer.raw(view.bytes) }
         writer.beginObject()

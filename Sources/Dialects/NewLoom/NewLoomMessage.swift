@@ -11,7 +11,7 @@ struct NewLoomMessage {
         case message(TopicName, payload: [UInt8])
         /// The payload is `{"message_id","status","chat_id"}`.
         case status(TopicName, payload: [UInt8])
-        /// `id` is the chat's id as the client sent it.
+        /// A typing indicator. `id` is the chat's id as the client sent it.
         case typing(TopicName, Bool, id: [UInt8])
         case heartbeat
         case disconnect
@@ -64,7 +64,7 @@ struct NewLoomMessage {
         }
     }
 
-    /// The size limit of a message's id in bytes, with quotes.
+    /// The size limit of a message's id in bytes, including its quotation marks.
     private static let idLimit = 256
 
     /// Returns a chat's topic, and its id as the client sent it: a whole number or a string.

@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topic names that are reserved for the app's channels. If a topic prefix is empty, no names are reserved
-        /// for that prefix, because those channels share their topics with non-Pusher clients.
+        /// The topic name prefixes that are reserved for the app's channels. An empty prefix reserves nothing: it means
+        /// that the channels share their topics with non-Pusher clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
@@ -51,9 +51,8 @@ package final class PusherApp: Sendable {
 
         /// The permission mask of the topics that the app creates.
         fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // `guest` holds the rights of ordinary Roost users. On a system topic (its name starts with `$`), they get
-            // at most Peek and Read. They must not get Execute, the right to write, because even users without a role
-            // could then send requests to the topic.
+            // On system topics (`$…`), ordinary Roost users get at most Peek and Read. Execute, the right to write,
+            // would let even users without a role send requests to the topic.
             let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }
@@ -102,11 +101,12 @@ package final class PusherApp: Sendable {
 
     // MARK: Principals
 
-    /// Returns the reason why a client may not use the app; nil if it may. `verdict` is the result of the node's own
-    /// authentication.
+    /// Returns the reason why a client may not use the app, or nil if it may.
     ///
-    /// Only the development app refuses clients here. Its secret is public, so it accepts only clients that the node
-    /// already treats as admins without a login.
+    /// Only the development app refuses clients here. Its secret is public, so it is safe only for clients that have
+    /// full access anyway: those that the node treats as admins without a login.
+    ///
+    /// - Parameter verdict: the result of the node's own authentication of the client.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
         guard settings.isWellKnown else { return nil }
         switch verdict() {
@@ -122,7 +122,7 @@ package final class PusherApp: Sendable {
         Principal(user: "\(Self.owner)/\(settings.id)/\(user)", groups: anonymous.groups, roles: [])
     }
 
-    /// The principal of a signed HTTP request that concerns these channels.
+    /// Returns the principal for a signed HTTP request. It may read, write and create the topics of these channels.
     package func principal(for channels: [PusherChannel]) -> Principal {
         var principal = Principal(user: "\(Self.owner)/\(settings.id)", groups: anonymous.groups, roles: [])
         for channel in channels { principal.grants[channel.topic] = [.read, .write, .create] }
@@ -168,8 +168,8 @@ package final class PusherApps: Sendable {
     package let all: [PusherApp]
     private let byKey: [String: PusherApp]
     private let byID: [String: PusherApp]
-    /// A callback for the webhook events that only this node knows about: client events and cache misses. It may be
-    /// called on any event loop.
+    /// A callback that reports client events and cache misses to the webhooks. No other node sees these events. The
+    /// callback may run on any event loop.
     let report: @Sendable (PusherWebhookEvent) -> Void
 
     package static let none = PusherApps([])

@@ -8,7 +8,7 @@ package struct PusherCacheSearch: Sendable {
     static let lifetime: Duration = .seconds(30 * 60)
 
     private let topic: TopicName
-    /// Messages after this cursor are skipped; nil to skip none.
+    /// The search ignores messages after this cursor. If it is nil, the search starts at the newest message.
     private let end: Cursor?
     private var before: Stamp?
     /// The sizes of the history pages that are still to be read. If these pages contain only client events, the search

@@ -40,13 +40,13 @@ package struct PusherChannel: Equatable, Sendable {
 
 /// Maps the channels of an app to topics.
 ///
-/// A topic's name is a prefix followed by the channel's name. Apps with different prefixes never share a topic, because
-/// a prefix is empty or ends with a slash, and channel names contain no slash.
+/// A topic's name is a prefix followed by the channel's name. Channel names contain no slash, and every non-empty
+/// prefix ends with one. So apps with different prefixes never share a topic.
 package struct PusherNamespace: Equatable, Sendable {
     /// The start of the topic names of public channels; default `pusher/APP/`.
     package var publicPrefix: String
-    /// The start of the topic names of private and presence channels; default `$pusher/APP/`. The `$` makes these
-    /// topics system topics, which the wildcard `#` in a role does not cover.
+    /// The prefix for the topics of private and presence channels; default `$pusher/APP/`. Because of the `$`, a role
+    /// that grants access to `#` does not include these topics.
     package var privatePrefix: String
     /// The start of the topic names of user channels. Each signed-in user has one such channel.
     let userPrefix: String
@@ -94,8 +94,7 @@ package struct PusherNamespace: Equatable, Sendable {
         topic.text.utf8.starts(with: userPrefix.utf8) ? topic.unescaped.droppingBytes(of: userPrefix) : nil
     }
 
-    /// Returns the channel that corresponds to a topic; nil if the topic belongs to a user, to another app or to no
-    /// app.
+    /// Returns the channel that corresponds to a topic. Returns nil for user channels and for topics outside this app.
     package func channel(of topic: TopicName) -> PusherChannel? {
         guard topic.text.hasPrefix(publicPrefix) || topic.text.hasPrefix(privatePrefix),
             let channel = try? channel(channelName(of: topic)), channel.topic == topic, channel.kind != .user

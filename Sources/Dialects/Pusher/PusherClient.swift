@@ -121,8 +121,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // The protocol can report a refusal only for subscriptions and client events. If any other request is refused,
-        // close the connection, because the client would otherwise assume that the request succeeded.
+        // Pusher's protocol has refusals only for subscriptions and client events. For any other request, close the
+        // connection, so that the client does not assume success.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):

@@ -13,14 +13,14 @@ package final class PusherConversation: Dialect {
     private let app: PusherApp?
     /// The query parameter `protocol`.
     private let version: String?
-    /// nil until the connection is established.
+    /// The client's state; nil until the connection is established.
     private var client: PusherClient?
 
     /// The supported protocol versions. They all have the same frames. They differ in who sends pings, and in how
     /// errors are reported.
     private static let versions = 4...7
-    /// The number of bytes by which a client's message may exceed the size limit for event data. This is enough for a
-    /// sign-in with the longest allowed watchlist.
+    /// The room for everything in a client's message except the event data, in bytes. It is enough for a sign-in with
+    /// the longest allowed watchlist.
     private static let envelopeLimit = 16_384
 
     /// Returns the key in a path that ends with `/app/KEY`; nil for other paths.

@@ -2,9 +2,9 @@ import Broker
 import JSON
 import Model
 
-/// Checks the signatures that a connection presents, and remembers who has signed in.
+/// Checks the signatures that a client sends, and remembers who has signed in.
 ///
-/// Every signature covers the socket id, so it is worthless on another connection.
+/// Every signature includes the socket id, so it cannot be reused on another connection.
 struct PusherCredentials {
     let app: PusherApp
     let socket: PusherSocketID

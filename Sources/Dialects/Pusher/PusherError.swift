@@ -39,8 +39,8 @@ package struct PusherError: Error, Equatable, Sendable {
     }
 }
 
-/// The codes of `pusher:error` events and close frames. After a close with 40xx, clients do not reconnect. After 41xx
-/// they reconnect with a delay, and after 42xx at once.
+/// The codes of `pusher:error` events and close frames. A close code tells the client whether to reconnect: never
+/// (40xx), after a delay (41xx), or at once (42xx).
 enum PusherCode: UInt16 {
     case appUnknown = 4001
     case versionInvalid = 4006

@@ -25,8 +25,8 @@ enum PusherFrames {
 
     static func event(_ message: Message, in channel: String) -> [UInt8] {
         JSONWriter.object { frame in
-            // Clients that do not use Pusher's protocol can publish with any event name. Replace reserved names, so
-            // that nobody can pose as the node.
+            // Reserved event names can be published through other protocols. Replace them, so that no publisher can
+            // pose as the node.
             frame.field("event", isReserved(message.event) ? "new-message" : message.event)
             frame.field("channel", channel)
             frame.field("data", data(of: message))

@@ -5,12 +5,12 @@ import Model
 ///
 /// Most channels need a single command. Cache and presence channels take more steps:
 ///
-/// 1. Subscribe with a condition that no message meets. No messages arrive yet, but the connection gets access to the
-///    topic, its current position, and notifications about members who join or leave.
-/// 2. In a cache channel, find the cached event before that position.
+/// 1. Subscribe with a condition that no message meets. This yields the topic's current position and starts the
+///    notifications about members, but delivers no messages yet.
+/// 2. In a cache channel, find the last event before that position.
 /// 3. In a presence channel, list the members, and check that there is room for another one.
-/// 4. Subscribe again without the condition: in a cache channel from that position, and in a presence channel as a
-///    member.
+/// 4. Subscribe again without the condition. In a cache channel, start at the position from step 1. In a presence
+///    channel, join as a member.
 ///
 /// With these steps, the client gets the confirmation first, then the cached event, and then each later event exactly
 /// once.
@@ -27,7 +27,7 @@ struct PusherSubscription {
     /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
 
-    /// The state during setup. It is a class to save memory: a confirmed subscription stores only a nil pointer.
+    /// The state during setup. It is a class so that it takes up only one pointer after setup has ended.
     private final class Setup {
         var stage = Stage.reserving
         var position: Cursor?
@@ -139,8 +139,10 @@ struct PusherSubscription {
         return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
     }
 
-    /// Returns the frames that tell the client that a user has joined or left. If the subscription is not confirmed
-    /// yet, updates the member list instead. The client later receives that list with the confirmation.
+    /// Returns the frames that tell the client that a user has joined or left.
+    ///
+    /// While the subscription is still being set up, there are no frames. The change goes into the member list that is
+    /// sent with the confirmation.
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {

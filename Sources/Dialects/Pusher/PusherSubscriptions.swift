@@ -42,8 +42,8 @@ struct PusherSubscriptions {
     mutating func remove(_ topic: TopicName) -> [DialectStep] {
         guard let removed = subscriptions.removeValue(forKey: topic) else { return [] }
         pending[removed.number] = nil
-        // Do not unsubscribe from a user's channel. That subscription marks the user as online, so it must last as long
-        // as the connection.
+        // Keep the subscription to the user's own channel until the connection ends, because it marks the user as
+        // online.
         return removed.channel.kind == .user ? [] : [PusherRequest.silent.step(.unsubscribe([TopicFilter(topic)]))]
     }
 

@@ -5,9 +5,9 @@ import Model
 /// One client's conversation in RustyDB's WebSocket API. Messages in both directions are `{type, payload, timestamp,
 /// id?}`.
 ///
-/// Each subscription has its own session on the connection (a branch). The id of a subscription is the `id` of the
-/// `subscribe` message, and all its events have that id. The server sends one confirmation, after it has subscribed to
-/// all the requested topics.
+/// Each subscription has its own broker session, called a branch. The `id` of the `subscribe` message becomes the
+/// subscription's id and appears in all its events. The server confirms a subscription once, when all its topics are
+/// active.
 ///
 /// RustyDB's documentation leaves some details open. Roost handles them as follows:
 /// - The server sends no greeting. A `pong` has the id of its `ping`.
@@ -28,7 +28,8 @@ package final class RustyDBConversation: Dialect {
     /// The default rate limit in requests per second, from RustyDB's documentation.
     package static let defaultRate = 100
 
-    /// The main session receives no events, because each subscription has its own session (a branch).
+    /// No encoding is needed here. Events go to each subscription's own session, never to the connection's main
+    /// session.
     package let encoding = EventEncoding.none
 
     private let replies: RustyDBReplies
@@ -61,8 +62,8 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             return try steps(for: try RustyDBMessage(text, type: &type, id: &id))
         } catch {
-            // Pass the refusal through the broker. The client then gets its replies in order, and the invalid request
-            // counts towards the rate limit.
+            // Send the refusal through the broker rather than directly. This keeps the replies in order, and counts the
+            // invalid request towards the rate limit.
             return [.request(Request(reference: RequestReference(id: id, method: type), command: .refuse(error)))]
         }
     }
@@ -149,8 +150,7 @@ package final class RustyDBConversation: Dialect {
     }
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // `reference.batch` holds the number that the query got when it was registered. If it is nil, the query was
-        // refused before that point.
+        // `reference.batch` holds the query's number. It is nil if the query was refused before it got one.
         guard let number = reference.batch else { return [.send(replies.text(reply, to: reference))] }
         let outcome: RustyDBQueries.Outcome
         switch reply {
@@ -175,8 +175,8 @@ package final class RustyDBConversation: Dialect {
             return [.send(replies.subscribed(subscription.topics, subscription.cursors, id: reference.id))]
         case .followingFigures: return []
         case .refused(let refusal):
-            // If the broker refuses one topic, end the whole subscription. The client has not been told that the
-            // subscription succeeded, because the confirmation is sent only after all topics have succeeded.
+            // If the broker refuses one topic, end the whole subscription. No confirmation has been sent yet, because
+            // that requires all topics to succeed.
             guard subscriptions.remove(branch) else { return [] }
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
@@ -229,7 +229,7 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             branch = try subscriptions.register(nil, [])
         } catch {
-            // Cannot happen, because this is the first subscription. If it did, the client would get an error.
+            // Registering the first subscription cannot fail. If it ever does, send the client an error.
             return [.request(Request(reference: RequestReference(id: nil, method: ""), command: .refuse(error)))]
         }
         let reference = RequestReference(id: nil, method: "subscribe", batch: branch.rawValue)

@@ -8,7 +8,7 @@ struct RustyDBMessage {
     let id: [UInt8]?
     let payload: JSONView
 
-    /// The size limit of an id in bytes, with quotes.
+    /// The size limit of an id in bytes, including its quotation marks.
     static let idLimit = 256
 
     /// The list of types, for error messages.
@@ -16,7 +16,8 @@ struct RustyDBMessage {
         "known types are "
         + ["auth", "ping", "query", "subscribe", "unsubscribe", "publish", "batch"].joined(separator: ", ")
 
-    /// Parses a text frame. If it throws, `type` and `id` have the values that were parsed before the error.
+    /// Parses a text frame. `type` and `id` are set as soon as they are parsed, so that the caller has them even after
+    /// an error.
     init(_ text: [UInt8], type: inout String, id: inout [UInt8]?) throws(Refusal) {
         let view: JSONView
         do throws(JSONError) { view = try JSONView(parsing: text) } catch {

@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// The running queries of one conversation. A query's result is sent in one of three ways: streamed in several
-/// messages, in one message of its own, or in one message for the query's whole batch.
+/// The running queries of one conversation. A query's result is streamed in several messages, sent as one message, or
+/// combined with the other results of its batch.
 struct RustyDBQueries {
     /// The maximum number of queries in a batch.
     static let batchLimit = 100

@@ -34,8 +34,8 @@ struct RustyDBSubscriptions {
     /// Whether a subscription has this client-assigned id.
     func contains(_ id: [UInt8]) -> Bool { subscriptions.values.contains { $0.id == id } }
 
-    /// Records that the broker has subscribed to one of the subscription's topics. Returns the subscription if this was
-    /// its last pending topic.
+    /// Records that one topic of a subscription has become active. Returns the subscription once all its topics are
+    /// active.
     mutating func addCursors(
         _ branch: BranchID, _ cursors: [(topic: TopicName, cursor: Cursor)]
     ) -> Subscription? {
@@ -50,8 +50,8 @@ struct RustyDBSubscriptions {
     @discardableResult
     mutating func remove(_ branch: BranchID) -> Bool { subscriptions.removeValue(forKey: branch) != nil }
 
-    /// Removes the subscription with this id. If `id` is `nil`, removes the first subscription that has no id and whose
-    /// topics match `topics`.
+    /// Removes the subscription with this id. If `id` is `nil`, removes the first unnamed subscription to exactly these
+    /// topics.
     mutating func remove(_ id: [UInt8]?, _ topics: [TopicFilter]) -> BranchID? {
         let branch = subscriptions.keys.sorted().first { branch in
             guard let subscription = subscriptions[branch], subscription.id == id else { return false }

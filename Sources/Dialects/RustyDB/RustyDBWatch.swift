@@ -2,12 +2,11 @@ import Broker
 import JSON
 import Model
 
-/// The conversation with a client that watches a collection, which in Roost is a table. The client receives the table's
-/// changes as change-stream documents.
+/// The conversation with a client that watches a RustyDB collection (a table in Roost).
 ///
-/// Each change is a `data` message whose `status` is `change`. Its `resumeToken` is the position after the change. To
-/// resume from that position on any node, a client passes the token as `resume_token` in the URL. Without a token, the
-/// client receives only new changes. The client can send only `ping`.
+/// The client receives each change as a `data` message whose `status` is `change`. The message includes a
+/// `resumeToken`. To continue after that change, the client reconnects to any node with the token as `resume_token` in
+/// the URL. Without a token, it receives only new changes. The only message that a client can send is `ping`.
 package final class RustyDBWatchConversation: Dialect {
     package static let name = "RustyDBWatch"
 
@@ -57,12 +56,12 @@ package final class RustyDBWatchConversation: Dialect {
     package func initialRequests() -> [Request] {
         do throws(Refusal) {
             let (topic, start) = (try collection.get(), try start.get())
-            // Read one row to check that the topic is a table. The request fails for a stream.
+            // Read one row to check that the topic is a table. If it is not, this request fails.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // The subscription filters by event name only to bypass the broker's shared encoding. Each event needs this
-            // connection's own resume token. If a subscription has a condition, the broker passes each message to this
-            // object for encoding, instead of sending a frame that all subscribers share.
+            // Each event needs this connection's own resume token, so it cannot use the frame that all subscribers
+            // share. A subscription with a condition makes the broker pass each message to this object for encoding.
+            // That is the only reason for this filter on event names.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

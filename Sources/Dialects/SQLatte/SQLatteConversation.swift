@@ -38,15 +38,15 @@ package final class SQLatteConversation: Dialect {
     }
 
     package var heldBytes: Int {
-        // A waiting query keeps its whole frame in memory. The sum can be an overestimate, because the queries of a
-        // batch share one frame.
+        // A waiting query keeps its whole frame in memory. This sum may be too high, because a frame with several
+        // queries is counted once for each.
         let waitingBytes: Int = waitingQueries.reduce(0) { $0 + $1.data.text.count }
         return waitingBytes + queries.heldBytes + subscriptions.heldBytes
     }
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// The message types that a client may send before it has authenticated. `query` is among them because the first
+    /// The message types that a client may send before it has authenticated. They include `query`, because the first
     /// query may contain the token.
     private static let gate = AuthenticationGate(key: "type", allowed: ["auth", "ping", "query"])
 
@@ -61,8 +61,8 @@ package final class SQLatteConversation: Dialect {
         }
     }
 
-    /// Passes the refusal through the broker. The client then gets its replies in order, and the invalid request counts
-    /// towards the rate limit.
+    /// Sends a refusal through the broker rather than directly. This keeps the replies in order, and counts the invalid
+    /// request towards the rate limit.
     private static func refuse(_ refusal: Refusal, _ type: String) -> DialectStep {
         .request(Request(reference: RequestReference(id: nil, method: type), command: .refuse(refusal)))
     }
@@ -131,7 +131,8 @@ package final class SQLatteConversation: Dialect {
                 guard inner.type != "batch" else {
                     throw .invalidMessage("a batch cannot contain another batch")
                 }
-                // Each question is parsed at once to see whether it is SQL, and parsing is slow.
+                // Limit the total size of the questions. Each one is parsed right away to see whether it is SQL, and
+                // parsing is slow.
                 if inner.type == "query", let question = inner.data["question"]?.stringBytes {
                     questionBytes += question.count
                     guard questionBytes <= SQLStatement.limit else {
@@ -172,8 +173,7 @@ package final class SQLatteConversation: Dialect {
     private static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // `reference.batch` holds the number that the query got when it was registered. If it is nil, the query was
-        // refused before that point.
+        // `reference.batch` holds the query's number. It is nil if the query was refused before it got one.
         guard let number = reference.batch else {
             guard case .refused(let refusal) = reply else { return [] }
             return [.send(SQLatteReplies.refusal(refusal, to: "query"))]

@@ -11,7 +11,7 @@ struct SQLatteMessage {
     static let typesKnown =
         "known types are " + ["auth", "query", "subscribe", "unsubscribe", "batch", "ping"].joined(separator: ", ")
 
-    /// Parses a text frame. If it throws, `type` has the value that was parsed before the error.
+    /// Parses a text frame. `type` is set as soon as it is parsed, so that the caller has it even after an error.
     init(_ text: [UInt8], type: inout String) throws(Refusal) {
         let view: JSONView
         do throws(JSONError) { view = try JSONView(parsing: text) } catch {
@@ -43,7 +43,7 @@ struct SQLatteMessage {
 enum SQLatteRequests {
     /// The maximum number of messages in a batch.
     static let batchLimit = 100
-    /// The maximum number of event types that a conversation subscribes to, and the size limit of their names in bytes.
+    /// The limits for a conversation's event types: how many it may subscribe to, and the length of each name in bytes.
     static let (eventLimit, eventBytes) = (100, 256)
 
     /// Returns the token in `session_id`, or `nil` if it is missing.

@@ -6,9 +6,9 @@ import Model
 struct SQLatteQueries {
     /// The maximum number of running queries per conversation.
     static let limit = 100
-    /// Results with more rows are sent in chunks of this size.
+    /// The maximum number of rows in one message. A larger result is sent in chunks.
     static let chunkRows = 1_000
-    /// The approximate size of a chunk's values: 1 MiB. Larger results are sent in chunks.
+    /// The approximate size limit of the values in one message: 1 MiB. A larger result is sent in chunks.
     static let chunkBytes = 1 << 20
 
     private var queries: [UInt32: Pending] = [:]
@@ -21,8 +21,8 @@ struct SQLatteQueries {
         let started: WallTime
         /// The first part of the translator's reply. Later parts are ignored.
         var translation: [UInt8]?
-        /// The rows that have not been sent to the client yet, and their approximate size in bytes. At most one chunk
-        /// of rows stays here until the broker delivers more of the result.
+        /// The rows that have not been sent to the client yet, and their approximate size in bytes. Between two replies
+        /// from the broker, this holds at most one chunk.
         var buffered: [QueryRow] = []
         var bytes = 0
         var chunks: UInt64 = 0
@@ -133,15 +133,14 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// If a query has no messages to read, its progress is estimated from the elapsed time. The estimate reaches about
-    /// 50 % after this many milliseconds.
+    /// The time in milliseconds after which a query's estimated progress reaches about 50 %. The estimate is used for
+    /// queries that read no messages.
     private static let halfTime: Int64 = 10_000
 
-    /// Returns the progress as the percentage of messages read. The value is capped at 99, because a join may read
-    /// messages several times and would otherwise reach 100 too early.
+    /// Returns a query's progress: the percentage of messages that it has read. The value is capped at 99, because a
+    /// join may read the same messages several times.
     ///
-    /// If a query reads no messages, its progress cannot be measured. The reported value then grows with time, more and
-    /// more slowly.
+    /// If the query reads no messages, the progress is estimated from the elapsed time.
     private static func percent(_ figures: QueryFigures) -> UInt64 {
         let total = figures.sources.reduce(0) { $0 + $1.total }
         guard total == 0 else { return min(99, figures.messages * 100 / total) }

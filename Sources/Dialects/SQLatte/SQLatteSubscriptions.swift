@@ -12,8 +12,8 @@ struct SQLatteSubscriptions {
     /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [String] = []
     private var lastNumber: UInt32 = 0
-    /// The `subscribe` and `unsubscribe` requests that are not answered yet. Each entry holds the number of broker
-    /// replies that are still missing, and the message to send to the client after the last reply.
+    /// The `subscribe` and `unsubscribe` requests that are not answered yet. Each entry holds the prepared answer, and
+    /// the number of broker replies that must arrive before it is sent.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
     /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100
@@ -23,7 +23,7 @@ struct SQLatteSubscriptions {
 
     var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
 
-    /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
+    /// The filter for the topic `$schedules`. It uses a wildcard so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
         guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("invalid topic filter") }
         return filter

@@ -38,9 +38,8 @@ enum SQLatteTranslation {
         return sql
     }
 
-    /// Returns the error that the client gets when a translation is refused. If `$query/translate` does not exist or
-    /// nobody answers on it, the error becomes "no translator is connected". The original error would confuse SQLatte's
-    /// users, who do not know about topics.
+    /// Returns the error that the client gets when a translation is refused. SQLatte's users do not know about topics,
+    /// so an error about a missing or unanswered `$query/translate` topic becomes "no translator is connected".
     static func refusal(_ refusal: Refusal) -> Refusal {
         switch refusal {
         case .topicUnknown, .requestFailed(.nobody):

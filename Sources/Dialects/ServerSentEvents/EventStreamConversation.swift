@@ -6,18 +6,19 @@ import Model
 /// stream carries all events that the user may read.
 ///
 /// Each event is a JSON message in the same format as at `/live`, such as `{"type":"event",…}` or `{"type":"gap",…}`,
-/// so clients can use the same code for both. There are no `event:` lines, so all messages reach `onmessage`.
+/// so clients can use the same code for both. There are no `event:` lines, so all messages reach `onmessage`. Every
+/// line break in a message (CR, LF or CR LF) reaches the client as LF.
 ///
-/// Each `id:` line holds the stream's cursors for all its topics, so a client can resume on any node with
-/// `Last-Event-ID`. See ``EventStreamPositions`` for ids that would exceed 4 KiB. If a cursor advances without a
-/// message, the stream sends an `id:` line without data. Browsers store that id and raise no event.
+/// Each `id:` line holds the stream's position in all its topics (see ``EventStreamPositions``). A client sends it back
+/// as `Last-Event-ID` to resume on any node. If a position advances without a message, the stream sends an `id:` line
+/// without data. Browsers store that id and raise no event.
 ///
-/// The query parameter `since` accepts an event id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID` has
-/// priority over `since`, because a browser that reconnects uses the original URL again.
+/// The query parameter `since` accepts an event id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID`
+/// overrides it, because a reconnecting browser repeats the original URL with its outdated `since`.
 ///
 /// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
-/// `topic`. Every line break in a message (CR, LF or CR LF) reaches the client as LF.
+/// `topic`.
 package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package static let name = "EventStream"
 
@@ -34,10 +35,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     private let isForEverything: Bool
     private let since: Command.Since?
     private var positions: EventStreamPositions
-    /// The positions from which event ids are built while some subscriptions are still pending; nil afterwards.
+    /// The positions to use for event ids until all subscriptions are active; nil afterwards.
     ///
-    /// These positions begin at `since`, and their time does not advance. So if the client disconnects early, it
-    /// resumes the pending topics from `since` and misses no messages.
+    /// Topics that are still pending stay at the client's requested start (`since`). So a client that disconnects early
+    /// resumes them from there and misses no messages.
     private var earlyPositions: EventStreamPositions?
     /// The number of pending subscriptions.
     private var waiting: Int
@@ -91,15 +92,15 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             countAnsweredSubscription()
             for (topic, cursor) in cursors {
                 positions.add(topic, at: cursor)
-                // Replace the client's cursor instead of advancing it. For a table, the subscription may start at an
-                // earlier position than the client asked for.
+                // Overwrite the stored position, even if that moves it backwards. A subscription to a table may start
+                // earlier than the client asked.
                 earlyPositions?.remove(topic)
                 earlyPositions?.add(topic, at: cursor)
             }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // A stream without `topics` also subscribes to `$schedules`. The client did not ask for that topic by name,
-            // so a refusal is not reported as an error.
+            // A stream without `topics` subscribes to `$schedules` automatically. Do not report a refusal, because the
+            // client never asked for that topic.
             countAnsweredSubscription()
             return []
         case .refused(let refusal):
@@ -157,7 +158,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         return Array("id: \(text)\n\n".utf8)
     }
 
-    /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
+    /// The filter for the topic `$schedules`. It uses a wildcard so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
         guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("invalid topic filter") }
         return filter

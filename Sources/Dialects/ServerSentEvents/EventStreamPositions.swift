@@ -3,24 +3,24 @@ import Model
 
 /// Tracks an event stream's position in each of its topics, and encodes these positions as an event id.
 ///
-/// An id is the base64url of:
+/// An id consists of these fields, in base64url:
 /// - the version
-/// - flags; bit 0: some topics are left out
+/// - flags; bit 0 means that some topics are omitted
 /// - the time in ms
-/// - the origins (processes that wrote messages): their count, then the node and epoch of each
-/// - the topics: their count, then the name, the number of partitions and the partitions of each topic. A partition
-///   consists of an index into the list of origins, the topic's generation, and an offset.
+/// - the number of origins (processes that wrote messages), then the node and epoch of each
+/// - the number of topics, then the name and the partition list of each. Each partition has an index into the origins,
+///   the topic's generation, and an offset.
 ///
-/// An id is at most ``textLimit`` bytes long. If the id would be longer, topics without recent messages are omitted. An
-/// omitted topic has no offsets to resume from, so it resumes from a point in time: the id's time minus ``margin``. The
-/// client may therefore receive some messages twice.
+/// An id has at most ``textLimit`` bytes. To stay within that limit, it omits the topics that have been idle longest. A
+/// client resumes an omitted topic by time, starting ``margin`` before the id's time, and so may receive some messages
+/// twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
     /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// How far back a resuming client goes in the topics that are omitted from its event id: 60 s. If the id's time is
-    /// 12:00:00, those topics are read from 11:59:00.
+    /// The overlap when a client resumes a topic that its event id omits: 60 s. If the id's time is 12:00:00, the topic
+    /// is read from 11:59:00.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an event id before base64url encoding, in bytes. The id's header is not counted.
@@ -43,7 +43,7 @@ struct EventStreamPositions {
     private struct Position {
         let topic: TopicName
         var cursor: Cursor
-        /// When this position last changed, expressed as the value of `changeCount` at that moment.
+        /// The value that `changeCount` had when this position last changed.
         var lastChange: UInt64
     }
 
@@ -52,8 +52,8 @@ struct EventStreamPositions {
         self.time = time
     }
 
-    /// Returns positions whose event id makes a client resume at `since`. Returns nil if no event id can express
-    /// `since`.
+    /// Creates the positions for a client that should resume at `since`. Returns nil if an event id cannot express that
+    /// starting point.
     static func resuming(at since: Command.Since) -> EventStreamPositions? {
         var cursors: [TopicName: Cursor] = [:]
         var othersAfter = WallTime(milliseconds: 0)
@@ -144,8 +144,8 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Removes the topic that has been idle for the longest time from the event id. Also removes the origins (processes
-    /// that wrote messages) that no remaining topic refers to.
+    /// Drops the least recently active topic from the event id, along with any origins (writing processes) that only
+    /// this topic used.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return
@@ -177,8 +177,7 @@ struct EventStreamPositions {
 
     /// Returns the event id that encodes the current positions.
     ///
-    /// - Parameter isWhole: whether all subscriptions are active. If false, the id gets the flag that says that some
-    ///   topics are left out.
+    /// - Parameter isWhole: whether all subscriptions are active. If false, the id is marked as incomplete.
     func text(isWhole: Bool) -> String {
         var writer = ByteWriter(reservingCapacity: encoded.count + origins.count * 16 + 24)
         writer.u8(Self.formatVersion)

@@ -17,8 +17,8 @@ enum EventStreamText {
                 lines.append(byte)
                 continue
             }
-            // Start a new `data:` line. This does not change the JSON value, because JSON allows raw line breaks only
-            // as whitespace, never inside strings.
+            // Replace the line break with a new `data:` line. The JSON value stays the same, because raw line breaks
+            // cannot occur inside JSON strings.
             if byte == 0x0D, index < text.count, text[index] == 0x0A { index += 1 }
             lines.append(0x0A)
             lines += prefix

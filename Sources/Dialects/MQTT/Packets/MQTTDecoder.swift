@@ -62,7 +62,7 @@ package struct MQTTDecoder {
         let level = try body.u8()
         isBridge = level == 0x83 || level == 0x84
         let named = MQTTVersion(rawValue: isBridge ? level - 0x80 : level)
-        // A client with an unknown version is refused below. Use the MQTT 5 format for that refusal.
+        // If the version is unknown, assume MQTT 5, so that the refusal below is sent in that format.
         version = named ?? .v5
         guard let named, (named == .v31) == (name == "MQIsdp") else {
             throw MQTTFailure(.unsupportedVersion, "the protocol must be MQTT 3.1, 3.1.1 or 5.0")
@@ -79,7 +79,7 @@ extension MQTTFieldReader {
     fileprivate mutating func packet(
         _ kind: MQTTPacket.Kind, firstByte: UInt8, _ version: MQTTVersion
     ) throws(MQTTFailure) -> MQTTPacket {
-        // Ignore the DUP flag in MQTT 3.1, where a client sets it in any type of packet that it resends.
+        // MQTT 3.1 clients set the DUP flag on any packet that they resend, so ignore the flag for that version.
         let hasValidFlags = (version == .v31 ? firstByte & ~8 : firstByte) == kind.firstByte
         switch kind {
         case .publish: return .publish(try publish(flags: firstByte, version))
@@ -191,8 +191,7 @@ extension MQTTFieldReader {
             ? .subscribe(id: id, subscriptions) : .unsubscribe(id: id, filters: subscriptions.map(\.text))
     }
 
-    /// Reads a reason code and properties. The sender may omit the properties, or both the properties and the reason
-    /// code.
+    /// Reads an optional reason code, followed by optional properties.
     private mutating func outcome(
         _ version: MQTTVersion, allowing allowed: [MQTTProperty]
     ) throws(MQTTFailure) -> (code: UInt8, properties: MQTTProperties) {

@@ -7,8 +7,8 @@ struct MQTTEncoder {
     let version: MQTTVersion
     /// The largest packet that the client accepts, in bytes.
     let packetLimit: Int
-    /// Whether the client wants Reason Strings, according to the property Request Problem Information in CONNECT; nil
-    /// if CONNECT lacks that property.
+    /// Whether the client wants Reason Strings. This is the Request Problem Information property of its CONNECT, or nil
+    /// if it sent none.
     let wantsReasons: Bool?
 
     /// - Parameter properties: the properties of the client's CONNECT.
@@ -82,8 +82,10 @@ struct MQTTEncoder {
         return bytes
     }
 
-    /// Encodes a packet with `sentence` as its Reason String. Returns nil if there is no sentence, the client has
-    /// declined Reason Strings, or the packet would exceed the client's size limit.
+    /// Encodes a packet with `sentence` as its Reason String.
+    ///
+    /// - Returns: nil if no Reason String can be sent: there is no sentence, the client does not want one, or the
+    ///   packet would be too large for the client.
     private func explained(
         _ kind: MQTTPacket.Kind, _ header: [UInt8], _ sentence: String?, payload: [UInt8] = []
     ) -> [UInt8]? {
@@ -112,7 +114,7 @@ struct MQTTEncoder {
 }
 
 extension ByteWriter {
-    /// Appends a string or binary data with its length (§1.5.6). The caller has checked that the length fits.
+    /// Appends a length-prefixed string or binary field (§1.5.6). It must have at most 65,535 bytes.
     mutating func mqttField(_ bytes: some Collection<UInt8>) {
         u16(UInt16(bytes.count))
         raw(bytes)

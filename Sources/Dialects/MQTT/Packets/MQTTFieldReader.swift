@@ -49,11 +49,11 @@ struct MQTTFieldReader {
 }
 
 extension String {
-    /// Decodes a string. Returns nil for a string that MQTT clients may treat as malformed (§1.5.4). Without this
-    /// check, a publisher could send such a string on purpose, to make subscribers disconnect.
+    /// Decodes a string, or returns nil if it is unsafe. Two kinds of strings are unsafe:
     ///
-    /// Also returns nil if the string has a very long run of combining marks, because Swift compares such strings in
-    /// quadratic time (see `streamSafe`).
+    /// - Strings that MQTT clients may treat as malformed (§1.5.4). A publisher could use one to disconnect
+    ///   subscribers.
+    /// - Strings with very many combining marks in a row. Swift compares them in quadratic time (see `streamSafe`).
     init?(mqtt bytes: some Collection<UInt8>) {
         guard bytes.count <= UInt16.max else { return nil }
         if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7F }) {

@@ -15,7 +15,8 @@ package enum MQTTPacket: Equatable {
         case connack, publish, puback, pubrec, pubrel, pubcomp, subscribe, suback, unsubscribe, unsuback
         case pingreq, pingresp, disconnect, auth
 
-        /// The type and its fixed flags (§2.1.3). Only PUBLISH has variable flags.
+        /// The first byte of the packet: its type and its flags (§2.1.3). The flags are fixed for all types except
+        /// PUBLISH.
         var firstByte: UInt8 { rawValue << 4 | (self == .pubrel || self == .subscribe || self == .unsubscribe ? 2 : 0) }
 
         var name: String { "\(self)".uppercased() }
@@ -101,7 +102,7 @@ package enum MQTTReason: UInt8, Sendable {
     }
 }
 
-/// Why the node ends a connection. Where the standard leaves a choice of reason codes, the node uses the same code as
+/// An error that ends a connection. Where the standard allows several reason codes, Roost uses the same one as
 /// mosquitto.
 package struct MQTTFailure: Error, Equatable {
     /// The reason code to send. If it is nil, the node closes the connection without a CONNACK or DISCONNECT.

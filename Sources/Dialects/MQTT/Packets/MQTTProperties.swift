@@ -120,8 +120,8 @@ enum MQTTProperty: UInt8 {
     case subscriptionIDsAvailable = 0x29
     case sharedSubscriptionsAvailable = 0x2A
 
-    /// The properties that the node forwards unchanged from the publisher to subscribers. User properties are forwarded
-    /// too, but are not in this list.
+    /// The properties that the node copies unchanged from a publisher's packet to its subscribers. User properties are
+    /// forwarded separately.
     static let forwarded: [MQTTProperty] = [.payloadFormat, .contentType, .responseTopic, .correlationData]
     static let ofPublish = forwarded + [.messageExpiry, .topicAlias]
     static let ofWill = forwarded + [.messageExpiry, .willDelay]

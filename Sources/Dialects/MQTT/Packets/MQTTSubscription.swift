@@ -15,11 +15,11 @@ package struct MQTTSubscription: Equatable {
         var isNoLocal: Bool { flags & 4 != 0 }
         var isRetainAsPublished: Bool { flags & 8 != 0 }
 
-        /// Whether this is a QoS 0 subscription without No Local, Retain As Published or an identifier. Such
-        /// subscriptions can share one encoding of a message.
+        /// Whether the subscription has QoS 0 and no option that changes its deliveries (No Local, Retain As Published
+        /// or an identifier). Plain subscriptions share one encoding of each message.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
-        /// Whether the client gets the retained messages when it subscribes, according to the option Retain Handling.
+        /// Whether the subscription's Retain Handling option asks for the retained messages to be sent.
         func wantsRetained(isNew: Bool) -> Bool { flags >> 4 == 0 || (flags >> 4 == 1 && isNew) }
     }
 

@@ -1,10 +1,10 @@
 import JSON
 import Model
 
-/// The head of a request to Pusher's HTTP API, with a valid signature.
+/// A request to Pusher's HTTP API whose signature has been verified. It does not include the body.
 ///
-/// The signature covers only a hash of the body, which the client sends in the query parameter `body_md5`. The node can
-/// therefore check the signature before it reads the body.
+/// The node can check the signature before it reads the body, because the client signs only the body's hash (the query
+/// parameter `body_md5`).
 package struct PusherSignedRequest: Sendable {
     package let app: PusherApp
     private let method: String
@@ -34,7 +34,8 @@ package struct PusherSignedRequest: Sendable {
         }
         (self.app, self.method, self.parameters) = (app, method, parameters)
         route = Array(segments.dropFirst(id == nil ? 0 : 2))
-        // Some libraries sign the path before they percent-encode it.
+        // Accept a signature of either the encoded or the decoded path. Some libraries sign the path before they
+        // percent-encode it.
         try verify(paths: [path, "/" + segments.joined(separator: "/")], at: now)
     }
 

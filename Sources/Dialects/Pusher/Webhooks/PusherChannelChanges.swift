@@ -8,21 +8,19 @@ import Model
 /// that time, for example on another node, neither the departure nor the return is reported.
 struct PusherChannelChanges {
     static let grace: Duration = .seconds(3)
-    /// The maximum number of delayed webhook events for clients that have left. Above this limit, the oldest events are
-    /// reported early.
+    /// The maximum number of delayed departure events. Above this limit, the oldest ones are reported early.
     static let heldLimit = 100_000
 
     private let apps: [PusherApp]
     /// The number of subscriptions of each occupied channel.
     private var counts: [TopicName: Int] = [:]
-    /// The webhook events for clients that have left, each with the time at which it is due. They are delayed in case
-    /// the client returns.
+    /// The departure events that are delayed in case the client returns, each with the time when it is due.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The delayed webhook events for clients that have left, oldest first. An entry is valid only if `held` has the
-    /// same event with the same deadline. Other entries are skipped.
+    /// The delayed departure events, oldest first. Cancelled events stay in this queue. They are skipped later, because
+    /// they no longer match an entry in `held`.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The latest subscription count of each channel that has many subscriptions. These counts are collected here, and
-    /// are reported together at the time `countsDue`.
+    /// The subscription counts of large channels that wait to be reported. They are all reported at `countsDue`, with
+    /// only the latest count for each channel.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 
@@ -30,7 +28,7 @@ struct PusherChannelChanges {
         var event: PusherWebhookEvent
         /// The node of the client that caused the change.
         let node: NodeID
-        /// When the client arrived; nil for a departure.
+        /// When the client joined the channel; nil if this change is not an arrival.
         let since: WallTime?
     }
 

@@ -35,8 +35,8 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         isPublic = channel.kind == .public
     }
 
-    /// The event that undoes this one: `channelOccupied` and `channelVacated` undo each other, and so do `memberAdded`
-    /// and `memberRemoved`. For all other events, nil.
+    /// The event that undoes this one, if there is any. The pairs are `channelOccupied`/`channelVacated` and
+    /// `memberAdded`/`memberRemoved`.
     var opposite: PusherWebhookEvent? {
         var opposite = self
         switch kind {
@@ -49,7 +49,7 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         return opposite
     }
 
-    /// A hash that identifies the event for a client's arrival or departure. All nodes compute the same value.
+    /// A hash that identifies an arrival or departure event. All nodes compute the same value.
     var fingerprint: UInt64 {
         let hash = sha256(Array("\(kind.rawValue)/\(app)/\(channel)/\(user ?? "")".utf8))
         return hash.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
@@ -77,7 +77,7 @@ package struct PusherWebhookTarget: Equatable, Sendable {
     package let path: String
     /// The events to send; default all.
     package var events = Set(PusherWebhookEvent.Kind.allCases)
-    /// The file with the certificate authorities to trust; nil for those of the system.
+    /// The file with the certificate authorities to trust; nil to use the system's.
     package var authorityFile: String?
 
     package init(address: HostPort, isSecure: Bool, path: String) {

@@ -5,16 +5,16 @@ import Model
 /// The webhook events that this node must send for one app. Only one request is in flight at a time, so the events stay
 /// in order.
 ///
-/// Events of public channels wait in a separate queue. Anybody can cause such events, so they must not displace the
-/// events of other channels. If both queues are long, each gets half of the space in a request.
+/// Anybody can cause events in public channels. Those events have a separate queue, so that a flood of them cannot push
+/// out the others. If both queues are long, each fills half of a request.
 struct PusherWebhookQueue {
     /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
     /// 100,000 events without data. Further events are dropped.
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// How long a failed request is retried, counted from the time when its first event was queued. After that, the
-    /// request's events are dropped.
+    /// How long a failed request is retried before its events are dropped. The period starts when its first event was
+    /// queued.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The whole batch expires `retryPeriod` after its first entry was queued. Events of non-public channels come
-        // first in `entries`, so an older public event in the same batch cannot shorten their retry time.
+        // The first entry determines when the batch expires. Public events come last in `entries`, so an old public
+        // event cannot shorten the retry period of the signed ones.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,16 +14,15 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that the sender (the oldest node) has yet to send, by fingerprint. This node keeps them in case it
-    /// becomes the sender. An event is removed when the sender reports it as delivered or dropped.
+    /// The events that the oldest node still has to send, by fingerprint. This node keeps a copy in case it must take
+    /// over. An event is removed once the oldest node has delivered or dropped it.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// The clients' departures that this node reported only because it lost contact with the clients' node.
+    /// The clients that this node reported as gone only because it lost contact with their node.
     ///
-    /// If the cause was a network partition, the clients reappear when it heals, and this node must report their
-    /// return. The nodes on the other side of the partition will not report it, because they never saw the clients
-    /// leave.
+    /// Suppose a network partition separates this node from node B. When it heals, B's clients reappear, and this node
+    /// must report their return. B will not, because it never saw them leave.
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
@@ -86,8 +85,8 @@ package struct PusherWebhooks {
         // Skip clients that arrived before this node started: their webhooks were sent long ago. Also skip events that
         // the node in charge of webhooks has already delivered or dropped.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // An arrival replaces the matching departure, and vice versa. If this node later takes over sending the
-        // webhooks, it must report only the newer of the two events.
+        // Keep only the latest of an arrival and its matching departure. That is the one to report if this node takes
+        // over sending the webhooks.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
@@ -130,8 +129,8 @@ private struct RecentValues<Value> {
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The keys in the order of their insertion. An entry is valid only if `values` has the same key with the same
-    /// expiry. Other entries are skipped.
+    /// The keys, oldest first. Entries for removed or replaced values stay in this queue. They are skipped later,
+    /// because they no longer match an entry in `values`.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
