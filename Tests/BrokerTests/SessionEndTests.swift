@@ -96,7 +96,7 @@ struct SessionEndTests {
     /// Where the shard still has such a value, apart from the latest refused subscriptions: operators want to see those
     /// of clients that have left, and their number is limited.
     private func leftovers(in shard: Shard, _ isMeant: (Any) -> Bool) -> [String] {
-        traces(of: shard, where: isMeant).filter { !$0.hasPrefix(".monitoring.watches.refusals.") }
+        traces(of: shard, where: isMeant).filter { !$0.contains(".monitoring.watches.refusals.") }
     }
 
     @Test("was answered by replies of its commands' own kinds")
@@ -204,10 +204,17 @@ extension Bench {
 
 /// The paths of all properties in a value, at any depth, that meet a condition. Messages are skipped, because they may
 /// contain the name of the session that published them.
-func traces(of value: Any, at path: String = "", where condition: (Any) -> Bool) -> [String] {
-    if condition(value) { return [path] }
-    if value is Record || value is [UInt8] { return [] }
-    return Mirror(reflecting: value).children.enumerated().flatMap { index, child in
-        traces(of: child.value, at: path + "." + (child.label ?? "\(index)"), where: condition)
+func traces(of value: Any, where condition: (Any) -> Bool) -> [String] {
+    // The parts of a shard refer to each other, so each object is searched only once.
+    var visited: Set<ObjectIdentifier> = []
+    func search(_ value: Any, at path: String) -> [String] {
+        if condition(value) { return [path] }
+        if value is Record || value is [UInt8] { return [] }
+        let mirror = Mirror(reflecting: value)
+        if mirror.displayStyle == .class, !visited.insert(ObjectIdentifier(value as AnyObject)).inserted { return [] }
+        return mirror.children.enumerated().flatMap { index, child in
+            search(child.value, at: path + "." + (child.label ?? "\(index)"))
+        }
     }
+    return search(value, at: "")
 }

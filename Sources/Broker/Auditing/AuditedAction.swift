@@ -69,25 +69,3 @@ extension Retention {
         return known.isEmpty ? "everything" : known.joined(separator: ", ")
     }
 }
-
-extension Shard {
-    /// Records an action in the audit log. Actions of internal users, whose names start with `$`, are not recorded.
-    func record(_ action: AuditedAction, _ sessionIndex: SessionIndex, refusal: Refusal? = nil, _ turn: inout Turn) {
-        var action = action
-        action.refusal = refusal
-        let session = sessions[sessionIndex]
-        guard action.isWorthRecording,
-            session.principal.user.utf8.first != UInt8(ascii: "$")
-        else { return }
-        turn.emit(.record(action, by: session.principal.user, session.connection))
-    }
-
-    /// Refuses a change and records the attempt.
-    func refuse(
-        _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ sessionIndex: SessionIndex,
-        _ turn: inout Turn
-    ) {
-        record(action, sessionIndex, refusal: refusal, &turn)
-        turn.refuse(refusal, sessions[sessionIndex].connection, reference)
-    }
-}

@@ -106,6 +106,16 @@ package final class Consumer {
 
     /// The session that holds the consumer; nil for a group's dispatcher.
     func session(in sessions: Sessions) -> SessionIndex? { client.flatMap { sessions.index(of: $0.connection) } }
+
+    /// Schedules another attempt to send or read.
+    func retry(after delay: Duration, _ turn: inout Turn) {
+        turn.schedule(.consumer(id, .retry), at: turn.now.monotonic + delay)
+    }
+
+    /// Sends a notice to the consumer's client, if it has one.
+    func notify(_ notice: Notice, _ turn: inout Turn) {
+        if let connection = client?.connection { turn.emit(.notify(connection, notice)) }
+    }
 }
 
 /// A timer of a consumer.

@@ -70,4 +70,10 @@ enum ConsumerLimits {
     /// How long a group waits for an acknowledgement before it gives the message to another member. A member's own
     /// timeout, if it has one, takes precedence.
     static let groupAckTimeout: Duration = .seconds(60)
+
+    /// Throws a refusal if `size` is outside the range.
+    static func checkSize(_ size: Int, of subject: String, in range: ClosedRange<Int>) throws(Refusal) {
+        guard !range.contains(size) else { return }
+        throw .invalidMessage("\(subject) has \(size) bytes; it must have \(range.lowerBound) to \(range.upperBound)")
+    }
 }

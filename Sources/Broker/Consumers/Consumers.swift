@@ -1,7 +1,9 @@
 import Model
 
 /// The consumers that are open on one event loop, including the dispatchers of consumer groups.
-package struct Consumers {
+///
+/// The parts that serve consumers share one instance.
+package final class Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
@@ -28,7 +30,7 @@ package struct Consumers {
 
     package subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
 
-    package mutating func insert(_ consumer: Consumer) {
+    package func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer
         lastReceivers = nil
         if let client = consumer.client {
@@ -42,7 +44,7 @@ package struct Consumers {
     ///
     /// - Parameter delay: used only if the consumer is a group's dispatcher. After this delay, the loop checks whether
     ///   it must open the dispatcher again.
-    package mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
+    package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         lastReceivers = nil
         if let client = consumer.client { ofConnections[client.connection] = nil }
@@ -50,7 +52,7 @@ package struct Consumers {
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
     }
 
-    package mutating func add(_ filter: TopicFilter, of consumer: Consumer) {
+    package func add(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.append(consumer.id) }
         lastReceivers = nil
         shapes.insert(filter, of: consumer.key)
@@ -59,7 +61,7 @@ package struct Consumers {
         countsOfFilters[filter, default: 0] += 1
     }
 
-    package mutating func remove(_ filter: TopicFilter, of consumer: Consumer) {
+    package func remove(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.remove(consumer.id) }
         lastReceivers = nil
         shapes.remove(filter, of: consumer.key)
@@ -86,7 +88,7 @@ package struct Consumers {
     }
 
     /// Like ``reading(_:)``, but caches the last result, because consecutive messages often have the same topic.
-    package mutating func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
+    package func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
         if let lastReceivers, lastReceivers.topic == topic { return lastReceivers.consumers }
         let found = reading(topic)
         lastReceivers = (topic, found)

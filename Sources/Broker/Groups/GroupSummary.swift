@@ -28,11 +28,3 @@ package struct GroupSummary: Sendable {
     /// the number of messages in the topic. Returns nil for a group without acknowledgements.
     package func waiting(in statistics: TopicStatistics) -> UInt64? { unsettled.map { min($0, statistics.messages) } }
 }
-
-extension Shard {
-    /// Describes at most `limit` of the groups that this loop dispatches to. If `topic` is set, describes only the
-    /// groups of that topic.
-    package func groupSummaries(of topic: TopicName?, limit: Int, at time: WallTime) -> [GroupSummary] {
-        groups.summaries(of: topic, limit: limit, topics, at: time)
-    }
-}

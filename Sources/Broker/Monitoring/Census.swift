@@ -113,33 +113,3 @@ struct Censuses {
         turn.answer(.census(nodes.sorted { $0.origin < $1.origin }), census.connection, census.reference)
     }
 }
-
-extension Shard {
-    func startCensus(_ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[sessionIndex].connection
-        if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
-            return turn.refuse(refusal, connection, reference)
-        }
-        let nodes = [location.origin.node] + peers.reachable
-        guard let number = monitoring.startCensus(asking: nodes, connection, reference, &turn) else {
-            return turn.refuse(.rateLimited, connection, reference)
-        }
-        sessions[sessionIndex].deferReply()
-        sendToAllLoops(.census(RequestID(origin: location.origin, loop: location.loop, number: number)), &turn)
-    }
-
-    func answerCensus(_ id: RequestID, _ turn: inout Turn) {
-        forwardToOtherLoops(.census(id), &turn)
-        let (names, count) = sessions.users
-        let users = UserList(origin: location.origin, loop: location.loop, names: names, count: count)
-        var report = CensusReport(id: id, users: users, loops: location.loops)
-        for (topic, count) in topics.followerCounts {
-            report.subscribers[topic] = count
-            guard report.subscribers.count == CensusReport.topicLimit else { continue }
-            turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
-            report.subscribers = [:]
-        }
-        report.clients = UInt64(sessions.clientCount)
-        turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
-    }
-}

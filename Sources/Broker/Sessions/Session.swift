@@ -75,7 +75,7 @@ package struct Session {
     mutating func release(bytes: Int) { heldBytes -= bytes }
 
     /// Counts a request whose reply will be sent later.
-    mutating func deferReply() { pendingCount += 1 }
+    package mutating func deferReply() { pendingCount += 1 }
 
     /// Counts a deferred reply as sent.
     mutating func completeDeferredReply() { pendingCount -= 1 }
@@ -130,7 +130,7 @@ package struct Session {
         case resolve(SubscribeTask.ID, TopicName, generation: UInt32, ReadStart)
         case follow(TopicIndex)
         /// Reads messages or a row for a request of the client.
-        indirect case answer(RequestReference, Shard.ReadPurpose, TopicRead)
+        indirect case answer(RequestReference, ReadPurpose, TopicRead)
         /// Lists topics for a request of the client.
         indirect case list(TopicListing)
         /// Reads retained messages for a request of the client.

@@ -40,7 +40,7 @@ package struct Sessions {
     }
 
     /// An open session.
-    subscript(session: SessionIndex) -> Session {
+    package subscript(session: SessionIndex) -> Session {
         _read { yield storage[Int(session.rawValue)]! }
         _modify { yield &storage[Int(session.rawValue)]! }
     }

@@ -56,14 +56,14 @@ package struct Turn {
     mutating func nextNumber() -> UInt64 { agenda.nextNumber() }
 
     /// Sets the time of a deadline. The distant future means never.
-    mutating func schedule(_ deadline: Shard.Deadline, at time: MonotonicTime) {
+    mutating func schedule(_ deadline: Deadline, at time: MonotonicTime) {
         agenda.deadlines.schedule(deadline, at: time)
     }
 
-    mutating func cancel(_ deadline: Shard.Deadline) { agenda.deadlines.cancel(deadline) }
+    mutating func cancel(_ deadline: Deadline) { agenda.deadlines.cancel(deadline) }
 
     /// Removes and returns all deadlines that are due, earliest first.
-    mutating func removeDue() -> [Shard.Deadline] { agenda.deadlines.removeDue(at: now.monotonic) }
+    mutating func removeDue() -> [Deadline] { agenda.deadlines.removeDue(at: now.monotonic) }
 
     /// Sets a timeout.
     mutating func expire(_ item: Expiries.Item, at time: MonotonicTime) {
@@ -79,21 +79,21 @@ package struct Turn {
     mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
     /// Registers a pending read and returns its new id. `purpose` says what to do with the result of the read.
-    mutating func newRead(for purpose: Shard.ReadPurpose) -> ReadID {
+    mutating func newRead(for purpose: ReadPurpose) -> ReadID {
         let id = ReadID(rawValue: nextNumber())
         agenda.reads[id] = purpose
         return id
     }
 
     /// Removes a pending read and returns its purpose; nil if it was already answered.
-    mutating func removePendingRead(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
+    mutating func removePendingRead(of id: ReadID) -> ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 
 /// A shard's pending deadlines and reads. They are kept from one input to the next.
 struct Agenda {
-    fileprivate var deadlines = DeadlineQueue<Shard.Deadline>()
+    fileprivate var deadlines = DeadlineQueue<Deadline>()
     fileprivate var expiries = Expiries()
-    fileprivate var reads: [ReadID: Shard.ReadPurpose] = [:]
+    fileprivate var reads: [ReadID: ReadPurpose] = [:]
     private var lastNumber: UInt64
 
     init(after lastNumber: UInt64 = 0) { self.lastNumber = lastNumber }

@@ -5,7 +5,9 @@ import Model
 ///
 /// The jobs of one session run in order, and the sessions are served round-robin. If a job has more topics than one
 /// turn can process, it continues in a later turn.
-package struct TopicWork {
+///
+/// ``TopicWorker`` and ``SubscriptionLifecycle`` share one instance.
+package final class TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
@@ -89,30 +91,30 @@ package struct TopicWork {
 
     package func isBusy(with connection: ConnectionID) -> Bool { jobs[connection] != nil }
 
-    package mutating func resetBudget() {
+    package func resetBudget() {
         left = topicsPerTurn
         isScheduled = false
     }
 
     /// Whether the caller must schedule another round of jobs, in a later iteration of the event loop.
-    package mutating func needsTurn() -> Bool {
+    package func needsTurn() -> Bool {
         guard !isScheduled, isExhausted || !turns.isEmpty else { return false }
         isScheduled = true
         return true
     }
 
     /// Subtracts `count` topics from the work limit for this iteration of the event loop.
-    package mutating func spend(_ count: Int) { left -= count }
+    package func spend(_ count: Int) { left -= count }
 
     /// How many more topics can be processed in this iteration of the event loop, if each counts as `cost` topics.
     /// Rounds up, so that every job makes progress.
     func topicsLeft(costing cost: Int) -> Int { (left + cost - 1) / cost }
 
     /// Like ``spend(_:)``, for topics that each count as `cost` topics.
-    mutating func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
+    func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
 
     /// Adds a job to the end of its session's queue.
-    package mutating func append(_ job: Job, of connection: ConnectionID) {
+    package func append(_ job: Job, of connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         jobs[connection, default: Deque()].append(job)
     }
@@ -122,7 +124,7 @@ package struct TopicWork {
     /// The check is split into two jobs. The first job stops following the topics that the session may no longer read.
     /// This job goes to the front of the queue, so that a client cannot delay a revocation by sending many requests.
     /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
-    package mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
+    package func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         var followed = followed
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
@@ -141,10 +143,10 @@ package struct TopicWork {
     }
 
     /// Called before a job runs directly, without going through the queue.
-    mutating func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
+    func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.
-    package mutating func next() -> (connection: ConnectionID, job: Job)? {
+    package func next() -> (connection: ConnectionID, job: Job)? {
         while let connection = turns.popFirst() {
             if let job = jobs[connection]?.popFirst() { return (connection, job) }
         }
@@ -152,14 +154,14 @@ package struct TopicWork {
     }
 
     /// Called after a job has run. `rest` is the part of it that is not done yet.
-    package mutating func end(for connection: ConnectionID, rest: Job?) {
+    package func end(for connection: ConnectionID, rest: Job?) {
         guard jobs[connection] != nil else { return }
         if let rest { jobs[connection]!.prepend(rest) }
         if jobs[connection]!.isEmpty { jobs[connection] = nil } else { turns.append(connection) }
     }
 
     /// Removes the jobs of a closed session.
-    package mutating func forget(_ connection: ConnectionID) {
+    package func forget(_ connection: ConnectionID) {
         jobs[connection] = nil
         activations[connection] = nil
         postponed[connection] = nil
@@ -171,7 +173,7 @@ package struct TopicWork {
     // MARK: Backpressure
 
     /// Called when a congested session gets a reply that lists `count` topics.
-    mutating func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
+    func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
         unreadTopics[connection, default: 0] += count
     }
 
@@ -181,13 +183,13 @@ package struct TopicWork {
     }
 
     /// Puts a job back at the front of its session's queue, and pauses the session's jobs until its congestion ends.
-    package mutating func suspend(_ job: Job, of connection: ConnectionID) {
+    package func suspend(_ job: Job, of connection: ConnectionID) {
         jobs[connection, default: Deque()].prepend(job)
         suspended.insert(connection)
     }
 
     /// Called when a session is no longer congested.
-    package mutating func drained(_ connection: ConnectionID) {
+    package func drained(_ connection: ConnectionID) {
         unreadTopics[connection] = nil
         if suspended.remove(connection) != nil { turns.append(connection) }
     }
@@ -196,13 +198,13 @@ package struct TopicWork {
 
     func hasPostponed(_ connection: ConnectionID) -> Bool { postponed[connection] != nil }
 
-    mutating func postpone(_ id: SubscribeTask.ID, of connection: ConnectionID) {
+    func postpone(_ id: SubscribeTask.ID, of connection: ConnectionID) {
         postponed[connection, default: Deque()].append(id)
     }
 
     /// Queues a ``Job/startPostponed`` job if the session has a postponed subscription. At most one such job is queued
     /// for a session. Returns whether a job was added.
-    mutating func resumePostponed(of connection: ConnectionID) -> Bool {
+    func resumePostponed(of connection: ConnectionID) -> Bool {
         guard hasPostponed(connection), resuming.insert(connection).inserted else { return false }
         append(.startPostponed, of: connection)
         return true
@@ -211,7 +213,7 @@ package struct TopicWork {
     /// Removes and returns the session's oldest postponed subscription. It may have been cancelled in the meantime.
     ///
     /// - Parameter hasRoom: if false, the subscription stays postponed until it is resumed again.
-    mutating func popPostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
+    func popPostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
         resuming.remove(connection)
         guard hasRoom else { return nil }
         let id = postponed[connection]?.popFirst()
@@ -231,7 +233,7 @@ package struct TopicWork {
     /// collecting its topics. If that wildcard matches the topic, the topic is added to the collection.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
-    mutating func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {
+    func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {
         guard !activations.isEmpty, activations[connection]?.isGathering == true,
             activations[connection]!.task.filter.matches(name)
         else { return false }
@@ -239,7 +241,7 @@ package struct TopicWork {
     }
 
     /// Called when a session stops following a topic.
-    mutating func forget(_ topic: TopicIndex, of connection: ConnectionID) {
+    func forget(_ topic: TopicIndex, of connection: ConnectionID) {
         if !activations.isEmpty { activations[connection]?.forget(topic) }
     }
 }

@@ -60,6 +60,10 @@ package struct TopicState {
 
     /// Whether `cursor` is at or past every message that this loop has delivered.
     func isCovered(by cursor: Cursor) -> Bool { delivered.isCovered(by: cursor) }
+
+    /// Whether a consumer group can read this topic. Groups cannot read tables, or topics in which some messages are
+    /// visible only to certain readers.
+    var isShareable: Bool { definition.kind == .stream && !isRestricted }
 }
 
 // The readers of the topic on this loop.

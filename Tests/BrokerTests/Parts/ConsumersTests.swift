@@ -4,11 +4,11 @@ import Testing
 
 @Suite("The consumers of a loop")
 struct ConsumersPartTests {
-    private var consumers = Consumers()
+    private let consumers = Consumers()
 
     /// Adds a consumer whose connection has the same number as its id.
     @discardableResult
-    private mutating func add(_ id: UInt8, reading filters: String...) -> Consumer {
+    private func add(_ id: UInt8, reading filters: String...) -> Consumer {
         let consumer = Consumer(
             .exclusive(user: [], name: [id]),
             at: ConsumerAddress(origin: TestLedger.origin(1), loop: 0, id: ConsumerID(id)),
@@ -19,12 +19,12 @@ struct ConsumersPartTests {
         return consumer
     }
 
-    private mutating func receivers(_ name: String) -> [ConsumerID] {
+    private func receivers(_ name: String) -> [ConsumerID] {
         consumers.receivers(ofMessageIn: topic(name)).map(\.id).sorted()
     }
 
     @Test("are found by their id and their connection until they are removed")
-    mutating func lookup() {
+    func lookup() {
         let first = add(1)
         add(2)
         #expect(consumers[first.id]?.id == 1 && consumers[ConnectionID.number(1)]?.id == 1)
@@ -35,7 +35,7 @@ struct ConsumersPartTests {
     }
 
     @Test("receive a message once, even if several of their filters match")
-    mutating func overlap() {
+    func overlap() {
         add(1, reading: "a/b", "a/+", "#")
         add(2, reading: "a/+")
         add(3, reading: "c")
@@ -44,7 +44,7 @@ struct ConsumersPartTests {
     }
 
     @Test("notice each change between two messages of the same topic")
-    mutating func changes() {
+    func changes() {
         let (first, second) = (add(1, reading: "a"), add(2))
         var found = [receivers("a")]
         consumers.add(filter("+"), of: second)
@@ -58,7 +58,7 @@ struct ConsumersPartTests {
     }
 
     @Test("count their subscriptions for each topic, and skip only wildcards when the work is limited")
-    mutating func counts() {
+    func counts() {
         let topics = Topics(streams: ["a/b", "a/c", "d"])
         let first = add(1, reading: "a/b", "a/+")
         add(2, reading: "a/+", "missing")

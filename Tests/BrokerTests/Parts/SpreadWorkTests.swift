@@ -4,10 +4,10 @@ import Testing
 
 @Suite("The work on many topics")
 struct TopicWorkTests {
-    private var work = TopicWork(topicsPerTurn: 10)
+    private let work = TopicWork(topicsPerTurn: 10)
 
     /// Runs all jobs that can run. Returns the id of each job's subscription, or 0 for an access check.
-    private mutating func runJobs() -> [UInt64] {
+    private func runJobs() -> [UInt64] {
         var ids: [UInt64] = []
         while let (connection, job) = work.next() {
             if case .activate(let id) = job { ids.append(id) } else { ids.append(0) }
@@ -17,7 +17,7 @@ struct TopicWorkTests {
     }
 
     @Test("serves the sessions round-robin, and the jobs of each in order")
-    mutating func order() {
+    func order() {
         for id: UInt64 in [11, 12, 13] { work.append(.activate(id), of: .number(1)) }
         work.append(.activate(21), of: .number(2))
         let ids = runJobs()
@@ -25,7 +25,7 @@ struct TopicWorkTests {
     }
 
     @Test("skips a suspended session until it has drained, and a closed one for good")
-    mutating func suspension() {
+    func suspension() {
         work.suspend(.activate(11), of: .number(1))
         work.append(.activate(21), of: .number(2))
         work.forget(.number(2))
@@ -36,7 +36,7 @@ struct TopicWorkTests {
     }
 
     @Test("checks a session's access before its other jobs, and does not accumulate checks")
-    mutating func accessChecks() {
+    func accessChecks() {
         work.suspend(.activate(11), of: .number(1))
         for _ in 0..<3 { work.appendAccessCheck(of: [], by: .number(1)) }
         let ids = runJobs()
@@ -44,7 +44,7 @@ struct TopicWorkTests {
     }
 
     @Test("asks once for another round when its budget is used up")
-    mutating func budget() {
+    func budget() {
         var answers = [work.needsTurn()]
         work.spend(10)
         answers += [work.needsTurn(), work.needsTurn()]

@@ -1,0 +1,345 @@
+import Model
+
+/// Decides what a session may do with a topic, and which messages it may see.
+///
+/// ``AccessPolicy`` holds the rules. This class applies them to the current sessions and topics, and has no state of
+/// its own.
+package final class Authorizer {
+    private let context: ShardContext
+
+    package init(context: ShardContext) { self.context = context }
+
+    /// Returns nil if the command may run. Returns a refusal if the client is not authenticated, its token has expired,
+    /// or too many of its requests are pending.
+    func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+        switch command {
+        case .ping, .close, .refuse, .assume: return nil
+        case .authenticate:
+            // An unauthenticated client can have only one token checked at a time.
+            let limit =
+                context.sessions[sessionIndex].isUnauthenticated ? 1 : context.settings.pendingRequestsPerConnection
+            return context.sessions[sessionIndex].pendingCount < limit ? nil : .rateLimited
+        default: return admitRequest(sessionIndex, at: now)
+        }
+    }
+
+    /// Returns a refusal if the session has too many or too large pending requests, or no valid authentication.
+    func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+        if context.sessions[sessionIndex].pendingCount >= context.settings.pendingRequestsPerConnection {
+            return .rateLimited
+        }
+        if context.sessions[sessionIndex].pendingBytes >= context.settings.pendingBytesPerConnection {
+            return .rateLimited
+        }
+        if context.sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
+        if let expiry = context.sessions[sessionIndex].principal.expiry, expiry <= now.wall {
+            return .authenticationExpired
+        }
+        return nil
+    }
+
+    /// Returns the reason why the session may not read a topic; nil if it may.
+    package func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = context.sessions[ifOpen: sessionIndex], let state = context.topics[ifKnown: topic] else {
+            return nil
+        }
+        return context.access.refusal(
+            of: .read, on: state.name, context.topics.readDefinition(of: state), for: session.principal)
+    }
+
+    /// Checks again that the session may read a topic. Returns nil if it may, and the refusal otherwise.
+    ///
+    /// - Parameter generation: the topic's generation at the time of the first check; nil accepts any generation.
+    package func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
+        guard let topic = context.topics.index(of: name),
+            generation == nil || context.topics[topic].definition.generation == generation
+        else { return .topicUnknown(name) }
+        return readRefusal(sessionIndex, topic)
+    }
+
+    /// Returns the result of a read if the session may still read the topic, and a refusal otherwise.
+    ///
+    /// Another thread carries out the read, some time after the request was authorized. So the result can contain data
+    /// that was written after the session lost its permission.
+    package func permitted<Value>(
+        _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> Result<Value, Refusal> {
+        context.applyTopicChanges(&turn)
+        guard let refusal = readRefusal(sessionIndex, name, generation: generation) else { return result }
+        return .failure(refusal)
+    }
+
+    /// Returns the reason why the session may not consume from a topic; nil if it may. Consuming means joining a queue
+    /// group or answering requests.
+    func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = context.sessions[ifOpen: sessionIndex], let state = context.topics[ifKnown: topic] else {
+            return nil
+        }
+        // Only admins may consume schedule reports. A queue group gives any message to any member, without checking who
+        // may read it. A member who is not an admin could therefore receive reports that it is not allowed to see.
+        if state.name.text == ScheduleReport.topic, !context.access.isAdmin(session.principal) {
+            return .permissionDenied(action: AccessAction.consume.rawValue, topic: state.name.text)
+        }
+        return context.access.refusal(
+            of: .consume, on: state.name, context.topics.readDefinition(of: state), for: session.principal)
+    }
+
+    /// Returns the reason why the session may not answer a topic's requests; nil if it may. For a system topic (`$…`),
+    /// the session needs the `manage` permission, because only operator tools should answer those requests.
+    func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = context.sessions[ifOpen: sessionIndex], let state = context.topics[ifKnown: topic],
+            state.name.isSystem
+        else { return consumeRefusal(sessionIndex, topic) }
+        return context.access.refusal(of: .manage, on: state.name, state.definition, for: session.principal)
+    }
+
+    /// Returns the reason why the session may no longer receive a topic's messages; nil if it still may.
+    func followRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        if let refusal = readRefusal(sessionIndex, topic) { return refusal }
+        guard let name = context.topics[ifKnown: topic]?.name,
+            let subscription = context.sessions[ifOpen: sessionIndex]?.subscriptions[TopicFilter(name)]
+        else { return nil }
+        if subscription.isMember, let refusal = memberRefusal(sessionIndex, topic, acknowledges: false) {
+            return refusal
+        }
+        return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
+    }
+
+    /// Checks a topic's current definition, and returns why a session cannot be a group member there; nil if it can.
+    ///
+    /// Call this again after every wait. In the meantime, the topic may have been changed or replaced.
+    func memberRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex, acknowledges: Bool) -> Refusal? {
+        if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
+        guard let definition = context.topics[ifKnown: topic]?.definition else { return nil }
+        let name = definition.name
+        guard definition.kind == .stream else {
+            return .notSupported("topic \"\(name)\" is a table: \"group\" works only with streams")
+        }
+        guard acknowledges else { return nil }
+        if definition.durability == .memory {
+            return .notSupported(
+                "topic \"\(name)\" is kept in memory, so its messages cannot be redelivered: "
+                    + "use \"group\" without \"ack\"")
+        }
+        guard !name.isSystem else {
+            return .notSupported("topic \"\(name)\" is a system topic: use \"group\" without \"ack\"")
+        }
+        guard name.deadLetters != nil else {
+            return .notSupported(
+                "the topic name has \(name.text.utf8.count) bytes; with \"group\" and \"ack\" it may have at most "
+                    + "\(TopicName.maximumLengthWithDeadLetters), because dead letters go to "
+                    + "\"\(TopicName.deadLetterPrefix)\" followed by the name")
+        }
+        return nil
+    }
+
+    /// Returns the named topic, if it exists and the session may read it.
+    func readable(_ name: TopicName, _ sessionIndex: SessionIndex) -> TopicIndex? {
+        guard let topic = context.topics.index(of: name), readRefusal(sessionIndex, topic) == nil else { return nil }
+        return topic
+    }
+
+    /// Returns the topic if it exists and the session has the permission for this action. Otherwise, refuses the
+    /// request.
+    func authorize(
+        _ action: AccessAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> TopicIndex? {
+        switch find(name, toDo: action, sessionIndex, &turn) {
+        case .success(let topic): return topic
+        case .failure(let refusal):
+            turn.refuse(refusal, context.sessions[sessionIndex].connection, reference)
+            return nil
+        }
+    }
+
+    /// Returns the topic if the session may manage it. Otherwise, refuses the request and records the attempt in the
+    /// audit log.
+    func authorize(
+        _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> TopicIndex? {
+        // Apply the pending records first: another loop or a peer may just have changed who manages the topic.
+        context.deliverPending(&turn)
+        switch find(name, toDo: .manage, sessionIndex, &turn) {
+        case .success(let topic): return topic
+        case .failure(let refusal):
+            context.refuse(action, refusal, reference, sessionIndex, &turn)
+            return nil
+        }
+    }
+
+    /// Returns the topic if it exists and the session has the permission for this action.
+    private func find(_ name: TopicName, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> Result<TopicIndex, Refusal>
+    {
+        let principal = context.sessions[sessionIndex].principal
+        guard let topic = context.find(name, &turn), let state = context.topics[ifKnown: topic] else {
+            return .failure(refusalOfMissing(name, action, for: principal))
+        }
+        let definition = action == .read ? context.topics.readDefinition(of: state) : state.definition
+        return context.access.refusal(of: action, on: name, definition, for: principal).map { .failure($0) }
+            ?? .success(topic)
+    }
+
+    /// Whether a session is waiting for a topic to be created and still has permission to read that topic.
+    func isWaiting(_ sessionIndex: SessionIndex, for name: TopicName) -> Bool {
+        context.subscriptions.waiting(for: name).contains(context.sessions[sessionIndex].connection)
+            && context.access.refusal(of: .read, on: name, nil, for: context.sessions[sessionIndex].principal) == nil
+    }
+
+    /// Returns false if the message has expired, its topic was deleted, or the session may not read that topic.
+    func mayReceive(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
+        guard let topic = readable(retained.message.topic, sessionIndex) else { return false }
+        return context.topics[topic].definition.generation == retained.message.generation
+            && retained.message.expiry.map { $0 > now } ?? true
+    }
+
+    /// Returns a closure that tells whether a group member may receive the topic's messages.
+    func mayShare(_ topic: TopicIndex) -> (Principal) -> Bool {
+        guard context.topics[topic].isShareable else { return { _ in false } }
+        let (name, definition) = (context.topics[topic].name, context.topics.readDefinition(of: context.topics[topic]))
+        return { [policy = context.access] in policy.refusal(of: .consume, on: name, definition, for: $0) == nil }
+    }
+
+    /// The refusal for an action on a topic that does not exist.
+    func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
+        let denial = standIn(for: name, principal).flatMap {
+            context.access.refusal(of: action, on: name, $0, for: principal)
+        }
+        return denial ?? context.access.refusalOfMissing(name, action, for: principal)
+    }
+
+    /// Predicts the definition of a topic that does not exist yet. The shard checks the predicted permission mask to
+    /// decide whether `principal` may subscribe. If the result is nil, the shard checks only the principal's roles.
+    func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
+        standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
+    }
+
+    /// Returns a substitute definition for checking permissions on a topic that does not exist. A dead-letter topic
+    /// uses the definition of its source topic. A topic that is reserved for an application (``TopicReservation``) uses
+    /// the definition that the application would give it. The result is nil if there is no such definition.
+    func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
+        guard let source = name.deadLetterSource else { return context.access.expectedChannel(name, for: principal) }
+        return context.topics[source]?.definition ?? context.access.expectedChannel(source, for: principal)
+    }
+
+    /// Decides whether a session may see a message. Only two kinds of messages can be hidden: table rows, and reports
+    /// about schedules.
+    func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
+        var reportReaders: ScheduleReport.Readers?
+        return visibility(of: item, message, sessionIndex, &reportReaders)
+    }
+
+    /// The same decision for one of many sessions. Pass the same `reportReaders` for all of them, so that a report is
+    /// parsed only once.
+    func visibility(
+        of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex,
+        _ reportReaders: inout ScheduleReport.Readers?
+    ) -> RowVisibility {
+        if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
+            let principal = context.sessions[sessionIndex].principal
+            if context.access.isAdmin(principal) { return .shown }
+            let known = reportReaders ?? readers(ofReport: message, publishedAt: item.record.time)
+            reportReaders = known
+            return isReportReadable(message, known, by: principal) ? .shown : .hidden
+        }
+        guard let row = message.row, let readers = row.readers else { return .shown }
+        let principal = context.sessions[sessionIndex].principal
+        if readers.include(principal) || context.access.isAdmin(principal) { return .shown }
+        return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
+    }
+
+    /// Whether a user who is not an admin may read a report about a schedule. One of these must be true:
+    /// - The user created the schedule, and still has the rights that the schedule ran with.
+    /// - The user may read every message in the schedule's topics.
+    private func isReportReadable(_ message: Message, _ readers: ScheduleReport.Readers, by principal: Principal)
+        -> Bool
+    {
+        guard let audience = readers.audience else { return false }
+        // Compare bytes, because two Unicode spellings of the same name belong to different users.
+        let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
+        if isOwner, !principal.isAnonymous, !principal.isForeign,
+            ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
+        {
+            return true
+        }
+        guard let streams = readers.streams else { return false }
+        return zip(audience.topics, streams).allSatisfy {
+            context.access.refusal(of: .read, on: $0, $1, for: principal) == nil
+        }
+    }
+
+    /// Parses a report about a schedule, and looks up its topics.
+    private func readers(ofReport message: Message, publishedAt time: HybridTime) -> ScheduleReport.Readers {
+        guard let audience = ScheduleReport.audience(of: message.payload) else {
+            return ScheduleReport.Readers(audience: nil, streams: nil)
+        }
+        let current = audience.topics.compactMap { context.topics[$0] }
+        let definitions = current.map { context.topics.readDefinition(of: $0) }
+        // Check that the topics were not deleted and created again since the report. The old topics may have been
+        // private, even if the new ones are not.
+        let areSameTopics =
+            current.count == audience.topics.count
+            && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
+        // Tables and the topic of schedule reports can hold messages that are hidden from a user. If the schedule uses
+        // such a topic, its report could reveal something about those messages.
+        let hideNothing = zip(audience.topics, definitions).allSatisfy {
+            $1.kind == .stream && $0.text != ScheduleReport.topic
+        }
+        return ScheduleReport.Readers(audience: audience, streams: areSameTopics && hideNothing ? definitions : nil)
+    }
+
+    /// Returns the delete event that a client receives when it loses read access to a row.
+    static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
+        let record = item.record
+        // Omit the session id, because it would reveal who wrote the hidden version of the row.
+        let source = message.source == Message.databaseSource ? message.source : ""
+        let end = Message(
+            topic: message.topic, generation: message.generation, offset: message.offset,
+            event: RowEvent.delete.rawValue, key: message.key, publisher: "", source: source, messageID: nil,
+            expiry: nil, payload: Message.null, row: message.row)
+        return Sequenced(sequence: item.sequence, record: record.with(.message(end)))
+    }
+
+    /// Returns a copy of `page` with only the messages that the session may read.
+    func readable(_ page: TopicPage, rowsOnly: Bool, _ sessionIndex: SessionIndex) -> TopicPage {
+        var page = page
+        page.messages.removeAll { item in
+            guard let message = item.record.message else { return true }
+            return !isReadable(item, message, sessionIndex) || (rowsOnly && (message.row == nil || message.isRowEnd))
+        }
+        return page
+    }
+
+    /// Returns a topic's description as the session may see it. If the topic can have hidden messages, its message
+    /// count and size are reported as 0. Admins and users who may monitor the node see the real values.
+    func readable(_ description: TopicDescription, _ sessionIndex: SessionIndex) -> TopicDescription {
+        guard description.statistics.isRestricted || description.definition.name.text == ScheduleReport.topic,
+            context.access.monitoringRefusal(for: context.sessions[sessionIndex].principal) != nil,
+            !context.access.isAdmin(context.sessions[sessionIndex].principal)
+        else { return description }
+        return TopicDescription(
+            definition: description.definition, statistics: TopicStatistics(messages: 0, bytes: 0),
+            subscribers: description.subscribers, heads: description.heads)
+    }
+
+    func isReadable(_ item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> Bool {
+        if case .shown = visibility(of: item, message, sessionIndex) { true } else { false }
+    }
+}
+
+/// What a session sees of a new version of a row.
+enum RowVisibility {
+    case shown
+    /// The session was allowed to read an earlier version of the row, but may not read this version. The client is told
+    /// that the row was deleted.
+    case ended
+    case hidden
+}
+
+extension Message {
+    /// The source of a row that was fed from a database. The source of other rows is the session that wrote them.
+    static let databaseSource = "database"
+}

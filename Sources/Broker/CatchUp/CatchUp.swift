@@ -1,0 +1,209 @@
+import Model
+
+/// Serves subscribers from the log until they can join the live stream.
+final class CatchUp {
+    private let context: ShardContext
+    private let reads: ReadScheduler
+    private let monitoring: MonitoringHandler
+    private let feeds: Feeds
+
+    init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
+        self.context = context
+        self.reads = reads
+        self.monitoring = monitoring
+        self.feeds = feeds
+    }
+
+    /// Takes the next step for a subscriber that is catching up from the log. If the subscriber has caught up, it joins
+    /// the live stream. Otherwise, a read of the next page is queued. Does nothing while a read is in progress.
+    func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let reading = feeds.reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
+            !context.sessions[sessionIndex].isCongested
+        else { return }
+        if joinLiveIfCaughtUp(reading, sessionIndex, topic, &turn) { return }
+        feeds.edit(sessionIndex, topic) { $0.isQueued = true }
+        context.sessions[sessionIndex].reads.enqueue(.follow(topic))
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Moves a reader from the log to the live stream if possible, and returns whether it did. This is possible if the
+    /// reader has caught up, or if the reader's remaining messages are all in the topic's catch-up buffer.
+    private func joinLiveIfCaughtUp(
+        _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    ) -> Bool {
+        guard let state = context.topics[ifKnown: topic] else { return false }
+        if reading.after >= state.lastSequence || state.isCovered(by: reading.cursor) {
+            feeds.goLive(sessionIndex, topic, seen: reading.cursor, after: reading.after, &turn)
+            return true
+        }
+        guard let recent = state.recent.after(reading.after) else { return false }
+        if monitoring.isTracing { monitoring.trace(recent, fromLogTo: sessionIndex, topic, &turn) }
+        for item in recent { deliverFromLog(item, sessionIndex, topic, jump: feeds.liveGapReason(topic), &turn) }
+        guard let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return false }
+        feeds.goLive(sessionIndex, topic, seen: cursor, after: context.topics.deliveredThrough, &turn)
+        return true
+    }
+
+    /// Delivers a page that was read for a subscriber, and continues the catch-up.
+    ///
+    /// - Returns: the refusal if the read has failed. The caller must then end the feed.
+    func pageRead(
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
+        _ turn: inout Turn
+    ) -> Refusal? {
+        guard feeds.reader(sessionIndex, topic)?.read == id else { return nil }
+        feeds.edit(sessionIndex, topic) { $0.read = nil }
+        switch result {
+        case .failure(let refusal): return refusal
+        case .success(let page):
+            // The connection is congested, so drop the page. It is read again once the connection has drained.
+            guard !context.sessions[sessionIndex].isCongested else { return nil }
+            if monitoring.isTracing {
+                monitoring.trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)
+            }
+            deliverPage(page, sessionIndex, topic, &turn)
+            continueCatchUp(sessionIndex, topic, &turn)
+            return nil
+        }
+    }
+
+    /// Delivers the messages of a page to its reader, and reports the gaps between them.
+    private func deliverPage(_ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        var gaps: [Partition: ArraySlice<Gap>] = [:]
+        for gap in page.gaps { gaps[gap.partition, default: []].append(gap) }
+        for item in page.messages {
+            guard let message = item.record.message else { continue }
+            let partition = item.record.partition(of: message)
+            while let gap = gaps[partition]?.first, gap.from < message.offset {
+                gaps[partition]?.removeFirst()
+                reportGap(gap, sessionIndex, topic, &turn)
+            }
+            deliverFromLog(item, sessionIndex, topic, jump: nil, &turn)
+        }
+        for partition in gaps.keys.sorted() {
+            for gap in gaps[partition] ?? [] { reportGap(gap, sessionIndex, topic, &turn) }
+        }
+        skip(to: page.cursor, sessionIndex, topic, &turn)
+        feeds.edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
+    }
+
+    /// Advances a reader to `cursor` without delivering the messages in between or reporting a gap.
+    private func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        for (partition, offset) in cursor.sorted
+        where offset > feeds.reader(sessionIndex, topic)?.cursor[partition] ?? .max {
+            feeds.skip(partition, offset, sessionIndex, topic, &turn)
+            feeds.edit(sessionIndex, topic) { $0.cursor.advance(partition, to: offset) }
+        }
+    }
+
+    /// Delivers one message to a reader. Offsets may be missing between the reader's cursor and this message. If `jump`
+    /// is set, they are reported as a gap, with `jump` as the reason. If `jump` is nil, they are skipped silently.
+    private func deliverFromLog(
+        _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
+    ) {
+        guard let message = item.record.message, let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return }
+        let partition = item.record.partition(of: message)
+        let seen = cursor[partition]
+        guard message.offset > seen, message.generation == context.topics[ifKnown: topic]?.definition.generation else {
+            return
+        }
+        if item.isLost {
+            let gap = Gap(partition: partition, from: seen + 1, to: message.offset, reason: feeds.jumpReason(topic))
+            return reportGap(gap, sessionIndex, topic, &turn)
+        }
+        if message.offset > seen + 1 {
+            if let jump {
+                let gap = Gap(partition: partition, from: seen + 1, to: message.offset - 1, reason: jump)
+                reportGap(gap, sessionIndex, topic, &turn)
+            } else {
+                feeds.skip(partition, message.offset - 1, sessionIndex, topic, &turn)
+            }
+        }
+        feeds.edit(sessionIndex, topic) { $0.cursor.advance(partition, to: message.offset) }
+        var selected = SelectedMessage(message)
+        var item = item
+        item.isSnapshot = feeds.reader(sessionIndex, topic)?.snapshotThrough ?? 0 >= item.sequence
+        feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
+    }
+
+    /// Reports a gap to a reader, excluding the part that the reader has already passed.
+    private func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let seen = feeds.reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
+            let name = context.topics[ifKnown: topic]?.name
+        else { return }
+        let from = max(gap.from, seen + 1)
+        if from > seen + 1 { context.sessions[sessionIndex].feeds[topic]!.unseen.advance(gap.partition, to: from - 1) }
+        feeds.sendCursorNotice(sessionIndex, topic, &turn)
+        context.counters[.gaps] += 1
+        let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
+        turn.emit(.notify(context.sessions[sessionIndex].connection, .gap(name, rest)))
+        feeds.edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
+    }
+
+    /// Starts a session's catch-up at the cursor of `page`. If messages are missing at that position, first reports
+    /// them as gaps.
+    func continueReading(from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        // Report only the gaps that directly follow the cursor. Later gaps are reported in order with the messages, as
+        // pages are read.
+        for gap in page.gaps where gap.from - 1 <= feeds.reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {
+            reportGap(gap, sessionIndex, topic, &turn)
+        }
+        skip(to: page.cursor, sessionIndex, topic, &turn)
+        continueCatchUp(sessionIndex, topic, &turn)
+    }
+
+    func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        // A new topic can already have messages, if they reached this node before the record that creates the topic.
+        // The session must then read them from the log.
+        guard !context.topics[topic].delivered.isEmpty else {
+            return feeds.follow(sessionIndex, topic, from: Cursor(), &turn)
+        }
+        let stage = TopicFeed.Stage.reading(TopicFeed.Reading(cursor: Cursor(), after: 0))
+        let feed = TopicFeed(selectors: feeds.selectors(sessionIndex, context.topics[topic].name), stage: stage)
+        feeds.startFeed(feed, sessionIndex, topic, &turn)
+        continueCatchUp(sessionIndex, topic, &turn)
+    }
+
+    /// Called when the connection's outbound queue exceeds its limit.
+    func congested(_ connection: ConnectionID, _ turn: inout Turn) {
+        guard let sessionIndex = context.sessions.index(of: connection), !context.sessions[sessionIndex].isCongested
+        else { return }
+        context.sessions[sessionIndex].isCongested = true
+        // Do not count an HTTP request as a slow consumer. Such a request reports congestion on purpose, to make the
+        // shard send the result one chunk at a time.
+        if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
+        for topic in context.sessions[sessionIndex].feeds.keys.sorted() {
+            let heads = context.topics[topic].heads
+            switch context.sessions[sessionIndex].feeds[topic]!.stage {
+            case .reading: continue
+            case .listed:
+                let reading = TopicFeed.Reading(cursor: heads, after: context.topics.deliveredThrough)
+                feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
+            case .selective(var seen, let after):
+                for (partition, offset) in heads.offsets { seen.advance(partition, to: offset) }
+                let reading = TopicFeed.Reading(cursor: seen, after: max(after, context.topics.deliveredThrough))
+                feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
+            }
+        }
+    }
+
+    /// Starts the queued read of a subscriber's next page, unless the subscriber has caught up in the meantime.
+    func readNextPage(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let reading = feeds.reader(sessionIndex, topic), reading.isQueued,
+            let definition = context.topics[ifKnown: topic]?.definition
+        else { return }
+        feeds.edit(sessionIndex, topic) { $0.isQueued = false }
+        if joinLiveIfCaughtUp(reading, sessionIndex, topic, &turn) { return }
+        let mode = TopicRead.Mode.following(
+            cursor: reading.cursor, after: reading.after, through: context.topics.deliveredThrough)
+        let purpose = ReadPurpose.follow(context.sessions[sessionIndex].connection, topic)
+        let id = reads.read(definition.name, definition.generation, mode, for: purpose, sessionIndex, &turn)
+        feeds.edit(sessionIndex, topic) { $0.read = id }
+    }
+
+    /// Continues to catch up in all topics of a session that is no longer congested.
+    func drained(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        for topic in context.sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
+        reads.startReads(sessionIndex, &turn)
+    }
+}

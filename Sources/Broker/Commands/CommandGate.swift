@@ -1,0 +1,69 @@
+import Model
+
+/// Decides whether a command may run now, or must wait until the loop has delivered earlier records.
+final class CommandGate {
+    private let context: ShardContext
+    private let topicHandler: TopicHandler
+    private let validator: PublishValidator
+    private let deliverer: Deliverer
+
+    init(context: ShardContext, topicHandler: TopicHandler, validator: PublishValidator, deliverer: Deliverer) {
+        self.context = context
+        self.topicHandler = topicHandler
+        self.validator = validator
+        self.deliverer = deliverer
+    }
+
+    /// Delivers the records that a request needs, as far as they fit into this step. Returns false if the request must
+    /// wait for further steps.
+    func prepare(_ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn)
+        -> Bool
+    {
+        if request.command.prerequisite == .allRecords { deliverer.deliverPending(&turn) }
+        guard mayWait else {
+            if lacksRecords(for: request.command, arrival: arrival) { deliverer.deliverAll(&turn) }
+            return true
+        }
+        if deliverer.isBehind, context.sessions[sessionIndex].lastWrite > context.topics.deliveredThrough,
+            !request.mayOvertakeOwnWrites
+        {
+            return false
+        }
+        if lacksRecords(for: request.command, arrival: arrival) { return false }
+        return createTopicsOnFirstUse(by: request.command, sessionIndex, &turn)
+    }
+
+    private func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
+        guard deliverer.isBehind else { return false }
+        if context.topics.deliveredThrough < arrival, command.prerequisite == .allRecords { return true }
+        guard context.hasUnappliedTopicChange else { return false }
+        if context.topics.deliveredThrough < arrival, command.prerequisite == .topicChanges { return true }
+        return command.namedTopics.contains(where: context.isOutdated)
+    }
+
+    /// Creates the topics that a command would create on first use. Returns false if the command must wait until this
+    /// loop has applied a creation. Call it again afterwards.
+    ///
+    /// A running command cannot wait. It would have to deliver all earlier records at once to see its new topic.
+    private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        if let message = command.message {
+            guard context.topics.index(of: message.topic) == nil, validator.checkFormat(of: message) == nil else {
+                return true
+            }
+            return topicHandler.createOnFirstUse(
+                message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)
+        }
+        guard case .subscribe(let subscribe) = command else { return true }
+        let action: AccessAction = subscribe.group != nil || subscribe.responds ? .consume : .read
+        let channel = subscribe.channel
+        if channel.waitsForTopic, action == .read { return true }
+        for filter in subscribe.filters {
+            guard let name = filter.exact, context.topics.index(of: name) == nil else { continue }
+            guard !context.ledger.hasTopicChangeBacklog,
+                topicHandler.createOnFirstUse(
+                    name, toDo: action, channel.topicDefaults, grant: channel, sessionIndex, &turn)
+            else { return false }
+        }
+        return true
+    }
+}

@@ -1,0 +1,276 @@
+import Model
+
+/// Receives the commands, messages and deadlines of consumers. It also runs the consumer directory, and decides where
+/// the dispatchers of consumer groups run.
+final class ConsumerHandler {
+    private let context: ShardContext
+    private let consumers: Consumers
+    private let acknowledger: Acknowledger
+    private let saver: ConsumerSaver
+    private let memoryLimiter: GroupMemoryLimiter
+    private let consumerSender: ConsumerSender
+    private let sharing: SharingHandler
+    private let consumerLifecycle: ConsumerLifecycle
+    private let groupMembers: GroupMemberHandler
+    /// The node's consumer directory; nil except on the first event loop.
+    private var directory: ConsumerDirectory?
+
+    init(
+        context: ShardContext, consumers: Consumers, acknowledger: Acknowledger, saver: ConsumerSaver,
+        memoryLimiter: GroupMemoryLimiter, consumerSender: ConsumerSender, sharing: SharingHandler,
+        consumerLifecycle: ConsumerLifecycle, groupMembers: GroupMemberHandler
+    ) {
+        self.context = context
+        self.consumers = consumers
+        self.acknowledger = acknowledger
+        self.saver = saver
+        self.memoryLimiter = memoryLimiter
+        self.consumerSender = consumerSender
+        self.sharing = sharing
+        self.consumerLifecycle = consumerLifecycle
+        self.groupMembers = groupMembers
+        directory =
+            context.location.loop == ConsumerDirectory.loop
+            ? ConsumerDirectory(settings: context.settings, ledger: context.ledger) : nil
+    }
+
+    func perform(
+        _ command: ConsumerCommand, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        do throws(Refusal) {
+            switch command {
+            case .open(let options): return try consumerLifecycle.openConsumer(options, reference, sessionIndex, &turn)
+            case .subscribe(let wanted):
+                return try consumerLifecycle.subscribe(
+                    consumer(of: connection), to: wanted, reference, sessionIndex, &turn)
+            case .unsubscribe(let ids):
+                return try consumerLifecycle.unsubscribe(
+                    consumer(of: connection), from: ids, reference, sessionIndex, &turn)
+            case .setState(let state):
+                let consumer = try consumer(of: connection)
+                try ConsumerLimits.checkSize(state.count, of: "a consumer's state", in: 0...ConsumerLimits.stateBytes)
+                consumer.state = state
+                context.sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
+                return saver.save(consumer, then: .reply(.done, reference), &turn)
+            case .acknowledge(let number): try consumerSender.acknowledge(number, of: consumer(of: connection), &turn)
+            case .confirmReceipt(let number):
+                try consumerSender.confirmReceipt(number, of: consumer(of: connection), &turn)
+            case .enqueue(let item, let guarantee, let tag):
+                try consumerSender.enqueue(item, guarantee, tag: tag, for: consumer(of: connection), &turn)
+            case .close(let expiry, let keepsWill):
+                consumerLifecycle.close(try consumer(of: connection), expiry: expiry, keepsWill: keepsWill, &turn)
+            }
+            turn.answer(.consumer(.done), connection, reference)
+        } catch { turn.refuse(error, connection, reference) }
+    }
+
+    private func consumer(of connection: ConnectionID) throws(Refusal) -> Consumer {
+        guard let consumer = consumers[connection], consumer.isOpen else {
+            throw .invalidMessage("this connection has no open consumer: open one, and wait for the response")
+        }
+        return consumer
+    }
+
+    func consumerIsDue(_ id: ConsumerID, _ deadline: ConsumerDeadline, _ turn: inout Turn) {
+        guard let consumer = consumers[id] else { return }
+        guard !consumer.mustPause(turn) else {
+            return turn.schedule(.consumer(id, deadline), at: turn.now.monotonic + TopicWork.pause)
+        }
+        switch deadline {
+        case .steps: consumerLifecycle.runSteps(of: consumer, &turn)
+        case .retry:
+            consumers.groups[consumer.key]?.endPauses()
+            consumerSender.serve(consumer, &turn)
+        case .rejoin: sharing.rejoinGroups(consumer, &turn)
+        case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)
+        case .ackTimeout: consumerSender.redeliverOverdue(consumer, &turn)
+        case .save:
+            guard !consumer.saves.isInFlight else { return }
+            let (snapshot, serial) = consumer.snapshot(isFinal: false)
+            consumer.count(steps: consumer.reader.cursors.count, &turn)
+            consumer.saves.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
+            turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
+        }
+    }
+
+    func directoryIsDue(_ deadline: DirectoryDeadline, _ turn: inout Turn) {
+        switch deadline {
+        case .load: directory?.load(context.topics, &turn)
+        case .claim(let key): directory?.retryClaim(key, &turn)
+        case .reviews: directory?.reviewsAreDue(&turn)
+        }
+        deliverDirectoryWrites(&turn)
+    }
+
+    func route(_ message: DirectoryMessage, _ turn: inout Turn) {
+        switch message {
+        case .open(let key, let request): directory?.open(key, request, &turn)
+        case .save(let key, let address, let snapshot):
+            // Process the records that are waiting for this loop. One of them may say that another connection now holds
+            // the consumer.
+            context.deliverPending(&turn)
+            directory?.save(key, address, snapshot, &turn)
+        case .close(let key, let address, let snapshot, let expiry, let keepsWill):
+            directory?.close(key, address, snapshot, expiry: expiry, keepsWill: keepsWill, &turn)
+        case .rightsChanged(let key, let address, let principal):
+            directory?.rightsChanged(key, address, to: ConsumerRights(of: principal))
+        case .redirected(let key, let request):
+            guard let consumer = consumers[request.address.id] else { break }
+            consumer.key = key
+            turn.send(.open(key, request), toDirectoryOf: context.location.origin)
+        case .granted(let id, let generation, let snapshot):
+            if let consumer = consumers[id] {
+                consumerLifecycle.restore(consumer, generation: generation, from: snapshot, &turn)
+            }
+        case .saved(let id, let refusal):
+            if let consumer = consumers[id] { consumerLifecycle.saved(consumer, refusal, &turn) }
+        case .throttled(let id, let time): consumers[id]?.saves.postponeNext(until: time)
+        case .evicted(let id): if let consumer = consumers[id] { consumerLifecycle.evict(consumer, &turn) }
+        }
+        deliverDirectoryWrites(&turn)
+    }
+
+    func route(_ message: ConsumerMessage, _ turn: inout Turn) {
+        switch message {
+        case .inquiry(let key, let inquiry, _):
+            // First process the records that are waiting for this loop. The answer to the inquiry must take into
+            // account every record that this node has acknowledged.
+            context.deliverPending(&turn)
+            directory?.inquired(key, inquiry, &turn)
+            deliverDirectoryWrites(&turn)
+        case .answer(let key, let number, let peer, let record, let isTaken):
+            context.deliverPending(&turn)
+            directory?.answered(key, number: number, by: peer, record, isTaken: isTaken, &turn)
+            deliverDirectoryWrites(&turn)
+        case .denied(let key, let number): directory?.denied(key, number: number, &turn)
+        case .admitted(let id, let group):
+            guard let consumer = consumers[id], let subscription = consumer.subscriptions[group] else { return }
+            consumer.subscriptions.markStarted(subscription.id)
+            consumerLifecycle.runSteps(of: consumer, &turn)
+        case .assigned(let id, let group, let assignment, let record, let isRedelivery):
+            groupMembers.deliverOrHold(.consumerGroup(id, group, assignment, record, isRedelivery: isRedelivery), &turn)
+        case .returned(let assignment, let isCompleted):
+            consumerSender.returned(assignment, isCompleted: isCompleted, &turn)
+        }
+    }
+
+    func lost(_ message: ConsumerMessage, _ turn: inout Turn) {
+        switch message {
+        case .inquiry(let key, let inquiry, let peer):
+            directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
+            deliverDirectoryWrites(&turn)
+        case .assigned(_, _, let assignment, _, _): consumerSender.returned(assignment, isCompleted: false, &turn)
+        // Nothing to do: the node that waits for one of these messages will time out.
+        case .answer, .denied, .admitted, .returned: break
+        }
+    }
+
+    /// Delivers the records that the consumer directory has written. This must be done here, because an event loop is
+    /// not woken for records that it has written itself.
+    private func deliverDirectoryWrites(_ turn: inout Turn) {
+        guard let writes = directory?.drainWrites(&turn) else { return }
+        for (holder, sequence) in writes {
+            // No client waits for this write, so the connection and the reference are placeholders.
+            acknowledger.awaitDurability(
+                .replicated, sequence, .consumerRecord(holder), ConnectionID(index: .max, generation: 0),
+                RequestReference(id: nil, method: ""), &turn)
+        }
+        context.deliverPending(&turn)
+    }
+
+    /// Updates the consumers of a topic that was created or changed.
+    func updateConsumers(of topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
+        let name = context.topics[topic].name
+        // Messages can arrive before the record that creates their topic.
+        let hasBacklog = isNew && !context.topics[topic].delivered.isEmpty
+        if hasBacklog, name == .consumers { directory?.load(context.topics, &turn) }
+        for consumer in consumers.reading(name) {
+            for match in consumer.subscriptions.matching(name) {
+                turn.countUpdates(1)
+                consumerLifecycle.holdInterest(in: match.id.filter, for: consumer, &turn)
+            }
+            if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) { consumer.reader.catchUp(in: name) }
+            if !isNew { consumer.resumePostponed() }
+            consumerSender.serve(consumer, &turn)
+        }
+    }
+
+    func removeConsumers(ofDeleted name: TopicName, _ turn: inout Turn) {
+        if name == .consumers { directory?.tableDeleted() }
+        for consumer in consumers.reading(name) {
+            turn.countUpdates(1)
+            consumer.window.requeueSetAside(of: name)
+            consumers.groups[consumer.key]?.stopWaiting(name)
+            consumer.reader.forget(name, &context.topics)
+        }
+    }
+
+    /// Handles a member that joined, left or changed, on any node.
+    func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        guard let key = consumers.groups.apply(event, &turn) else { return }
+        directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
+        placeDispatcher(of: key, &turn)
+        if let dispatcher = consumers.requeueDeliveries(of: key, after: event) {
+            consumerSender.serve(dispatcher, &turn)
+        }
+    }
+
+    /// Opens a group's dispatcher if the group's oldest member is on this loop. Otherwise, closes the dispatcher.
+    func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
+        let (oldest, running) = (consumers.groups[key]?.oldestMember, consumers.dispatcher(of: key))
+        guard let oldest, oldest.address.origin == context.location.origin, oldest.address.loop == context.location.loop
+        else {
+            if let running { consumerLifecycle.close(running, &turn) }
+            if oldest == nil { consumers.groups[key] = nil }
+            return
+        }
+        if let running { return suspendIfOverLimit(running, &turn) }
+        if memoryLimiter.staysSuspended(key) {
+            return turn.schedule(.consumerGroup(key), at: turn.now.monotonic + context.settings.groupRetry)
+        }
+        // A group does not expire. The directory ends it when no consumer is subscribed to it.
+        let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
+        let dispatcher = Consumer(key, at: consumerLifecycle.newConsumerAddress(&turn), options: options, client: nil)
+        let admin = consumers.groups[key]?.principal(where: context.access.isAdmin)
+        consumerLifecycle.claim(dispatcher, for: admin ?? oldest.principal, will: nil, &turn)
+        memoryLimiter.assignMemory(of: dispatcher)
+    }
+
+    /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
+    /// reachable nodes has changed.
+    func wakeDispatchers(_ turn: inout Turn) {
+        for dispatcher in consumers.dispatchers {
+            dispatcher.resumePostponed()
+            dispatcher.retry(after: .zero, &turn)
+        }
+    }
+
+    /// Closes a dispatcher if none of the users in its group has enough memory left for the dispatcher's cursors.
+    private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
+        memoryLimiter.assignMemory(of: dispatcher)
+        guard memoryLimiter.exceedsPositions(dispatcher) else {
+            return memoryLimiter.limitMemory(of: dispatcher, &turn)
+        }
+        context.counters[.groupSuspensions] += 1
+        consumerLifecycle.close(dispatcher, &turn)
+        consumers.groups[dispatcher.key]?.suspend()
+    }
+
+    // MARK: The directory
+
+    /// Starts to load the consumers' records from the log.
+    func loadDirectory(_ turn: inout Turn) { directory?.load(context.topics, &turn) }
+
+    /// Passes a page of the consumers' records to the directory.
+    func recordsRead(_ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
+        directory?.page(result, context.topics, &turn)
+        deliverDirectoryWrites(&turn)
+    }
+
+    /// Passes a new record of a consumer to the directory.
+    func mergeRecord(_ item: Sequenced, _ turn: inout Turn) { directory?.merge(item, &turn) }
+
+    /// Tells the directory which nodes are alive and reachable.
+    func peersChanged(_ turn: inout Turn) { directory?.peersChanged(context.peers, &turn) }
+}

@@ -1,0 +1,416 @@
+import Model
+
+/// Opens and closes consumers, and starts and ends their subscriptions.
+final class ConsumerLifecycle {
+    private let context: ShardContext
+    private let consumers: Consumers
+    private let authorizer: Authorizer
+    private let monitoring: MonitoringHandler
+    private let validator: PublishValidator
+    private let saver: ConsumerSaver
+    private let memoryLimiter: GroupMemoryLimiter
+    private let loader: ConsumerLoader
+    private let consumerSender: ConsumerSender
+    private let sharing: SharingHandler
+
+    init(
+        context: ShardContext, consumers: Consumers, authorizer: Authorizer, monitoring: MonitoringHandler,
+        validator: PublishValidator, saver: ConsumerSaver, memoryLimiter: GroupMemoryLimiter, loader: ConsumerLoader,
+        consumerSender: ConsumerSender, sharing: SharingHandler
+    ) {
+        self.context = context
+        self.consumers = consumers
+        self.authorizer = authorizer
+        self.monitoring = monitoring
+        self.validator = validator
+        self.saver = saver
+        self.memoryLimiter = memoryLimiter
+        self.loader = loader
+        self.consumerSender = consumerSender
+        self.sharing = sharing
+    }
+
+    // MARK: Opening
+
+    func openConsumer(
+        _ options: ConsumerOptions, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) throws(Refusal) {
+        let (connection, principal) = (
+            context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal
+        )
+        guard consumers[connection] == nil else {
+            throw .invalidMessage("this connection already has an open consumer: close it, or use another connection")
+        }
+        try ConsumerLimits.checkSize(
+            options.name.utf8.count, of: "the consumer's name", in: 1...ConsumerLimits.nameBytes)
+        var (options, will) = (options, StoredWill?.none)
+        if let wanted = options.will.take() { will = try prepare(wanted, sessionIndex, &turn) }
+        let consumer = Consumer(
+            .exclusive(user: Array(principal.user.utf8), name: Array(options.name.utf8)), at: newConsumerAddress(&turn),
+            options: options, client: (connection, reference))
+        consumer.sessions = [context.sessions[sessionIndex].name]
+        consumer.reportedPrincipal = principal
+        context.sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
+        claim(consumer, for: principal, will: will, &turn)
+    }
+
+    func newConsumerAddress(_ turn: inout Turn) -> ConsumerAddress {
+        ConsumerAddress(origin: context.location.origin, loop: context.location.loop, id: turn.nextNumber())
+    }
+
+    /// Asks the directory to open a consumer.
+    func claim(_ consumer: Consumer, for principal: Principal, will: StoredWill?, _ turn: inout Turn) {
+        consumers.insert(consumer)
+        let request = DirectoryMessage.OpenRequest(
+            address: consumer.address, account: principal.user, isAdmin: context.access.isAdmin(principal),
+            resumes: consumer.options.resumes, expiry: consumer.options.expiry, will: will,
+            rights: consumer.key.isGroup ? nil : ConsumerRights(of: principal))
+        turn.send(.open(consumer.key, request), toDirectoryOf: context.location.origin)
+    }
+
+    /// Validates a will message in the same way as a publish. The checks must run now, because the session no longer
+    /// exists when the will message is published.
+    private func prepare(_ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn) throws(Refusal)
+        -> StoredWill
+    {
+        var message = will.message
+        message.acknowledgement = .none
+        let size = message.payload.count + message.headers.byteCount
+        try ConsumerLimits.checkSize(size, of: "the will", in: 0...ConsumerLimits.willBytes)
+        if let refusal = validator.check(message, sessionIndex, &turn) { throw refusal }
+        guard let topic = context.topics[message.topic]?.definition, topic.kind == .stream else {
+            throw .notSupported("topic \"\(message.topic)\" is a table: a will must go to a stream")
+        }
+        let session = context.sessions[sessionIndex].participant
+        let draft = Draft(
+            topic: message.topic, event: message.event, key: message.key, publisher: session.user,
+            source: session.session, messageID: "will/\(session.session)/\(turn.nextNumber())",
+            timeToLive: message.timeToLive, payload: message.payload,
+            metadata: MessageMetadata(contentType: message.contentType, headers: message.headers))
+        return StoredWill(draft: draft, delay: will.delay, generation: topic.generation)
+    }
+
+    func restore(_ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn) {
+        let progress: ConsumerProgress
+        do throws(FormatError) { progress = try ConsumerProgress(snapshot?.progress ?? []) } catch {
+            return close(consumer, because: .internal("the consumer's record is damaged (\(error)): reset it"), &turn)
+        }
+        consumer.stage = .resuming(
+            OpenedConsumer(
+                isResumed: snapshot != nil, generation: generation, subscriptions: progress.subscriptions,
+                state: progress.state))
+        consumer.state = progress.state
+        consumer.sessions = (progress.sessions + consumer.sessions).suffix(ConsumerLimits.sessions)
+        consumer.window.restore(progress.deliveries, lastNumber: progress.lastNumber)
+        var cursors: [TopicName: Cursor] = [:]
+        for (name, cursor) in progress.cursors {
+            let deleted = context.deletedGeneration(of: name)
+            let rest = deleted == 0 ? cursor : cursor.generations { $0 > deleted }
+            if !rest.isEmpty { cursors[name] = rest }
+        }
+        consumer.reader.restore(cursors, after: context.topics.deliveredThrough, at: turn.now.monotonic)
+    }
+
+    func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
+        switch (consumer.stage, refusal) {
+        case (.open, nil):
+            for action in consumer.saves.succeeded(&turn) { saver.run(action, consumer, &turn) }
+            consumerSender.serve(consumer, &turn)
+        case (.open, let refusal?): refuse(consumer.saves.failed(&turn), of: consumer, because: refusal, &turn)
+        case (_, let refusal?): close(consumer, because: refusal, &turn)
+        case (.resuming(let opened), nil): resume(consumer, as: opened, &turn)
+        case (.claiming, nil): preconditionFailure("the directory grants a consumer before it confirms the write")
+        }
+    }
+
+    // MARK: Closing
+
+    /// Stores a consumer's final state and releases the consumer.
+    ///
+    /// - Parameter refusal: the error for the consumer's pending requests; nil if the consumer's connection has closed.
+    func close(
+        _ consumer: Consumer, expiry: Duration? = nil, keepsWill: Bool = true,
+        because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
+        _ turn: inout Turn
+    ) {
+        if consumer.client != nil { startPendingSubscriptions(consumer, &turn) }
+        let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
+        turn.send(
+            .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill && consumer.isOpen),
+            toDirectoryOf: context.location.origin)
+        if let refusal, let client = consumer.client {
+            let pending = consumer.saves.requests + consumer.steps.compactMap(\.request)
+            refuse(consumer.isOpen ? pending : [client.request], of: consumer, because: refusal, &turn)
+        }
+        for id in Array(consumer.subscriptions.ids) { removeSubscription(id, of: consumer, &turn) }
+        consumer.reader.stop(&context.topics)
+        consumer.steps = []
+        for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
+        consumers.remove(consumer, reopenDispatcherAfter: context.settings.groupRetry, &turn)
+    }
+
+    func evict(_ consumer: Consumer, _ turn: inout Turn) {
+        if consumer.isOpen { consumer.notify(.consumer(.takenOver), &turn) }
+        close(consumer, &turn)
+    }
+
+    private func refuse(
+        _ requests: [RequestReference], of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
+    ) {
+        guard let connection = consumer.client?.connection else { return }
+        for request in requests {
+            context.sessions.completeConsumerReply(of: connection)
+            turn.refuse(refusal, connection, request)
+        }
+    }
+
+    /// Updates a session's consumer after the session's permissions have changed. If the session now has a different
+    /// user, it loses the consumer.
+    func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard let consumer = consumers[context.sessions[sessionIndex].connection],
+            case .exclusive(let user, _) = consumer.key
+        else { return }
+        guard user.elementsEqual(context.sessions[sessionIndex].principal.user.utf8) else {
+            return evict(consumer, &turn)
+        }
+        for id in consumer.subscriptions.memberships.keys { sharing.announceMembership(id, of: consumer, &turn) }
+        if consumer.isOpen { reportRights(of: consumer, &turn) }
+    }
+
+    /// Reports the rights of the consumer's session to the directory, if they have changed since the last report.
+    private func reportRights(of consumer: Consumer, _ turn: inout Turn) {
+        guard let principal = context.session(of: consumer).map({ context.sessions[$0].principal }),
+            consumer.reportedPrincipal?.hasRights(of: principal) == false
+        else { return }
+        consumer.reportedPrincipal = principal
+        turn.send(.rightsChanged(consumer.key, consumer.address, principal), toDirectoryOf: context.location.origin)
+        consumer.saves.noteProgress(&turn)
+    }
+
+    /// Adds subscriptions, which start to receive messages at once. The reply is sent only after the start position of
+    /// each subscription has been saved and replicated.
+    func subscribe(
+        _ consumer: Consumer, to wanted: [ConsumerSubscription], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) throws(Refusal) {
+        guard consumer.steps.count + wanted.count < ConsumerLimits.steps else { throw .rateLimited }
+        // First deliver the messages that this node has already accepted, so that the new subscriptions start after
+        // them.
+        context.deliverPending(&turn)
+        var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
+        for subscription in wanted {
+            if let refusal = refusal(of: subscription, for: consumer, sessionIndex) {
+                monitoring.noteRefusal(of: subscription.id.filter, refusal, context.sessions[sessionIndex], &turn)
+                results.append((subscription.id, .failure(refusal)))
+            } else {
+                results.append((subscription.id, .success(start(subscription, of: consumer, &turn))))
+            }
+        }
+        let bytes = wanted.reduce(reference.pendingBytes) { $0 + $1.id.pendingBytes }
+        context.sessions[sessionIndex].deferConsumerReply(bytes: bytes)
+        consumer.steps.append(.finishSubscribing(results, reference))
+        runSteps(of: consumer, &turn)
+    }
+
+    /// Removes subscriptions. Deliveries that are in flight must still be acknowledged.
+    func unsubscribe(
+        _ consumer: Consumer, from ids: [ConsumerSubscription.ID], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) throws(Refusal) {
+        guard consumer.steps.count + ids.count < ConsumerLimits.steps else { throw .rateLimited }
+        let results = ids.map { removeSubscription($0, of: consumer, &turn) }
+        context.sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes + results.count)
+        consumer.steps.append(.save(.reply(.unsubscribed(results), reference)))
+        runSteps(of: consumer, &turn)
+        consumerSender.serve(consumer, &turn)
+    }
+
+    /// Restores a consumer's subscriptions. Called while the consumer is being opened, once the record that names its
+    /// new connection has been replicated.
+    private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+        for subscription in opened.subscriptions {
+            if let refusal = shapeRefusal(subscription.id, of: consumer) {
+                return close(consumer, because: refusal, &turn)
+            }
+            guard register(subscription, of: consumer, &turn) else { continue }
+            consumer.subscriptions.markStarted(subscription.id)
+            if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
+        }
+        consumer.steps.append(.finishOpening(opened))
+        runSteps(of: consumer, &turn)
+    }
+
+    private func refusal(of subscription: ConsumerSubscription, for consumer: Consumer, _ sessionIndex: SessionIndex)
+        -> Refusal?
+    {
+        let (id, principal) = (subscription.id, context.sessions[sessionIndex].principal)
+        let denial =
+            if let name = id.filter.exact {
+                context.access.refusal(
+                    of: id.group == nil ? .read : .consume, on: name,
+                    context.topics[name].map({ context.topics.readDefinition(of: $0) })
+                        ?? authorizer.expectedDefinition(of: name, for: principal), for: principal)
+            } else if id.group != nil { context.access.wildcardGroupRefusal(id.filter, for: principal) } else {
+                context.access.wildcardRefusal(id.filter, for: principal)
+            }
+        let limit = context.settings.subscriptionsPerConnection - context.sessions[sessionIndex].subscriptions.count
+        return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
+            ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
+    }
+
+    private func shapeRefusal(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> Refusal? {
+        id.group == nil ? consumers.shapes.refusal(of: id.filter, for: consumer.key) : nil
+    }
+
+    /// Adds or replaces a subscription, and queues the steps that start it. Returns whether it is new.
+    @discardableResult private func start(
+        _ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn
+    ) -> Bool {
+        guard register(subscription, of: consumer, &turn) else { return false }
+        let id = subscription.id
+        if id.group != nil {
+            consumer.steps.append(.awaitAdmission(id, until: turn.now.monotonic + ConsumerLimits.admissionWait))
+        } else {
+            if consumer.isDurable { consumer.steps.append(.scan(id.filter, .start)) }
+            consumer.steps.append(.awaitInterest(id.filter))
+        }
+        return true
+    }
+
+    private func register(_ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard consumer.subscriptions.insert(subscription) else { return false }
+        if subscription.id.group == nil {
+            consumers.add(subscription.id.filter, of: consumer)
+            holdInterest(in: subscription.id.filter, for: consumer, &turn)
+        } else {
+            sharing.announceMembership(subscription.id, of: consumer, &turn)
+        }
+        return true
+    }
+
+    /// Asks the other nodes to forward the messages that match a filter. Does nothing if the filter is the name of a
+    /// topic that is stored on disk, because the messages of such a topic reach every node anyway.
+    func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
+        guard filter.exact.flatMap({ context.topics[$0] })?.definition.durability != .disk,
+            consumer.subscriptions.addInterest(filter),
+            let announcement = context.subscriptions.holdInterest(in: filter, &turn)
+        else { return }
+        context.subscriptions.wait(consumer.id, for: announcement)
+    }
+
+    /// Returns whether the subscription existed.
+    @discardableResult private func removeSubscription(
+        _ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn
+    ) -> Bool {
+        guard let removed = consumer.subscriptions.remove(id) else { return false }
+        if removed.holdsInterest { context.subscriptions.releaseInterest(in: id.filter, &turn) }
+        if let membership = removed.membership { consumers.groups.withdraw(membership, &turn) }
+        guard id.group == nil else { return true }
+        consumers.remove(id.filter, of: consumer)
+        consumer.steps.append(.scan(id.filter, .forget))
+        return true
+    }
+
+    // MARK: Steps
+
+    /// Runs a consumer's queued steps. Stops when a step must wait, or when the work limit for one iteration of the
+    /// event loop is reached.
+    func runSteps(of consumer: Consumer, _ turn: inout Turn) {
+        var budget = context.settings.topicsPerTurn
+        while budget > 0, let step = consumer.steps.popFirst() {
+            switch step {
+            case .scan(let filter, let scan, let last):
+                budget -= self.scan(filter, scan, after: last, limit: budget, consumer, &turn)
+            case .awaitInterest(let filter):
+                let isWaiting =
+                    consumer.subscriptions.holdsInterest(filter) && !context.subscriptions.isForwarded(filter)
+                if isWaiting { return consumer.steps.prepend(step) }
+            case .awaitAdmission(let id, let deadline):
+                guard consumer.subscriptions.isStarting(id) else { break }
+                guard deadline <= turn.now.monotonic else {
+                    consumer.steps.prepend(step)
+                    return turn.schedule(.consumer(consumer.id, .steps), at: deadline)
+                }
+                let reason = "the group could not start: it needs a majority of the nodes, and room for its position"
+                fail(id, of: consumer, because: .unavailable(reason), &turn)
+            case .finishOpening(let opened): finishOpening(consumer, as: opened, &turn)
+            case .finishSubscribing(let entries, let reference):
+                let results = entries.map { id, result in
+                    consumer.subscriptions.removeFailure(of: id).map { .failure($0) } ?? result
+                }
+                saver.save(consumer, then: .reply(.subscribed(results), reference), &turn)
+            case .save(let action): saver.save(consumer, then: action, &turn)
+            }
+            budget -= 1
+        }
+        guard !consumer.steps.isEmpty else { return }
+        turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
+    }
+
+    /// Starts the pending subscriptions of a consumer that is closing, because some clients subscribe and then
+    /// disconnect without waiting for the reply. Stops at the work limit for one iteration of the event loop.
+    private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
+        var budget = context.settings.namesPerTurn
+        for step in consumer.steps where budget > 0 {
+            if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }
+            guard case .scan(let filter, .start, let last) = step else { continue }
+            budget -= scan(filter, .start, after: last, limit: budget, consumer, &turn)
+        }
+    }
+
+    private func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+        if case .group(let filter, _) = consumer.key {
+            context.deliverPending(&turn)
+            start(ConsumerSubscription(.init(filter), guarantee: .atLeastOnce), of: consumer, &turn)
+            consumer.steps.append(.save(.admitMembers))
+        }
+        consumer.stage = .open
+        reportRights(of: consumer, &turn)
+        // The consumer's record marks some of the restored deliveries as not yet sent. They are about to be sent, so
+        // schedule a save to update the record.
+        if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
+        if let client = consumer.client { saver.run(.reply(.opened(opened), client.request), consumer, &turn) }
+        consumerSender.serve(consumer, &turn)
+    }
+
+    /// Visits the next batch of topics that match a filter. If more topics remain, queues another step for them.
+    /// Returns how many names were checked.
+    private func scan(
+        _ filter: TopicFilter, _ scan: ConsumerStep.Scan, after last: TopicName?, limit: Int, _ consumer: Consumer,
+        _ turn: inout Turn
+    ) -> Int {
+        let id = ConsumerSubscription.ID(filter)
+        guard scan != .start || consumer.subscriptions.isStarting(id) else { return 0 }
+        let portion = context.topics.portion(matching: filter, after: last, limit: limit)
+        consumer.count(steps: portion.count, &turn)
+        for name in portion.names {
+            guard let topic = context.topics.index(of: name) else { continue }
+            switch scan {
+            case .start:
+                guard consumer.key.isGroup || loader.mayRead(topic, consumer) else { continue }
+                consumer.reader.advance(to: context.topics[topic].delivered, in: name)
+            case .resume: consumer.reader.catchUp(in: name)
+            case .forget:
+                if consumer.subscriptions.matching(name).isEmpty { consumer.reader.forget(name, &context.topics) }
+            }
+        }
+        memoryLimiter.limitMemory(of: consumer, &turn)
+        if scan == .start, consumer.reader.cursors.count > ConsumerLimits.topics {
+            let reason = "a stored consumer can follow at most \(ConsumerLimits.topics) topics: use a narrower filter"
+            fail(id, of: consumer, because: .invalidMessage(reason), &turn)
+        } else if let last = portion.last {
+            consumer.steps.prepend(.scan(filter, scan, after: last))
+        } else if scan == .start {
+            consumer.subscriptions.markStarted(id)
+        }
+        return portion.count
+    }
+
+    private func fail(
+        _ id: ConsumerSubscription.ID, of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
+    ) {
+        guard !consumer.key.isGroup else { return close(consumer, expiry: .zero, &turn) }
+        removeSubscription(id, of: consumer, &turn)
+        consumer.subscriptions.noteFailure(refusal, of: id)
+    }
+}

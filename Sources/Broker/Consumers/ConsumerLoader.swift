@@ -1,0 +1,189 @@
+import Model
+
+/// Puts messages into a consumer's window, and reads them from the log if the consumer is behind.
+final class ConsumerLoader {
+    private let context: ShardContext
+    private let consumers: Consumers
+    private let authorizer: Authorizer
+    private let saver: ConsumerSaver
+
+    init(context: ShardContext, consumers: Consumers, authorizer: Authorizer, saver: ConsumerSaver) {
+        self.context = context
+        self.consumers = consumers
+        self.authorizer = authorizer
+        self.saver = saver
+    }
+
+    /// Whether the consumer's session may read a topic. A group's dispatcher has no session: it may read the topic if
+    /// at least one member may consume it.
+    func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
+        if let sessionIndex = context.session(of: consumer) {
+            return authorizer.readRefusal(sessionIndex, topic) == nil
+        }
+        return consumers.groups[consumer.key]?.hasMember(where: authorizer.mayShare(topic)) ?? false
+    }
+
+    func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
+        consumer.count(&turn)
+        consumer.saves.noteProgress(&turn)
+        guard !item.isSilent, let item = visibleForm(of: item, to: consumer), let message = item.record.message else {
+            return
+        }
+        let matches = consumer.subscriptions(for: message)
+        guard !matches.isEmpty else { return }
+        let guarantee = consumer.guarantee(of: message, for: matches)
+        let wasMissed = item.sequence <= consumer.reader.openedAfter
+        if wasMissed, guarantee == .unacknowledged, !consumer.options.queuesUnacknowledged { return }
+        consumer.window.append(PendingDelivery(item, message, guarantee, for: matches))
+    }
+
+    private func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
+        // Groups skip table rows, because they do not check who may read a row. Even a stream can contain rows, if
+        // another node created a table with the same name at the same time.
+        if consumer.key.isGroup, item.record.message?.row != nil { return nil }
+        guard let sessionIndex = context.session(of: consumer), let message = item.record.message else { return item }
+        switch authorizer.visibility(of: item, message, sessionIndex) {
+        case .shown: return item
+        case .ended: return Authorizer.ending(item, message)
+        case .hidden: return nil
+        }
+    }
+
+    // MARK: The log
+
+    /// Picks the next topic in which a consumer is behind, and continues to read that topic's backlog. Returns whether
+    /// the caller can move on to another topic at once.
+    func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
+            consumer.window.room >= ConsumerLimits.readAhead / 2
+        else { return false }
+        guard let topic = context.topics.index(of: name) else {
+            consumer.reader.forget(name, &context.topics)
+            return true
+        }
+        guard mayRead(topic, consumer) else {
+            if consumer.key.isGroup {
+                consumer.reader.park(name)
+            } else {
+                consumer.reader.endBacklog(of: name, &context.topics)
+            }
+            return true
+        }
+        if postponeBacklog(topic, of: consumer, &turn) { return true }
+        // A publisher may have published the same message twice, and the consumer may have read the original while it
+        // was on another node. This node can recognize the duplicate only if it also has the original. So wait until
+        // the messages that the consumer has already read have been replicated to this node.
+        if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
+            cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
+        {
+            consumer.retry(after: ConsumerLimits.replicationPoll, &turn)
+            return false
+        }
+        guard let rest = consumer.reader.joinLive(topic, &context.topics) else {
+            read(topic, consumer.reader.nextPage(of: topic, &context.topics), for: .backlog(name), consumer, &turn)
+            return false
+        }
+        for item in rest { append(item, to: consumer, &turn) }
+        return true
+    }
+
+    /// Starts to read a delivery's message from the log. A delivery lacks its message if it was restored from a saved
+    /// record, or if the message was unloaded to save memory. Returns false if the message no longer exists.
+    func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard !consumer.reader.isReading else { return true }
+        let (name, partition) = (delivery.topic, delivery.partition)
+        let wanted = consumer.window.unloaded(like: delivery)
+        if isOnItsWay(wanted.map(\.offset).max() ?? 0, of: partition, in: name, consumer, at: turn.now) {
+            consumer.retry(after: ConsumerLimits.replicationPoll, &turn)
+            return true
+        }
+        guard let topic = context.topics.index(of: name),
+            context.topics[topic].definition.generation == partition.generation
+        else { return false }
+        let before = Cursor([partition: max(1, delivery.offset) - 1])
+        let mode = TopicRead.Mode.following(cursor: before, after: 0, through: context.topics.deliveredThrough)
+        let limit = delivery.wasUnloaded ? ConsumerLimits.reloadedMessages : ConsumerLimits.readAhead
+        read(topic, mode, for: .deliveries(wanted), limit: limit, consumer, &turn)
+        return true
+    }
+
+    /// Whether a resumed consumer should wait for a message that has not been replicated to this node yet.
+    private func isOnItsWay(
+        _ offset: UInt64, of partition: Partition, in name: TopicName, _ consumer: Consumer, at now: Now
+    ) -> Bool {
+        guard now.monotonic < consumer.reader.waitsUntil, partition.generation > context.deletedGeneration(of: name)
+        else { return false }
+        if let state = context.topics[name],
+            state.delivered[partition] >= offset || state.definition.durability == .memory
+        {
+            return false
+        }
+        return !context.holdsCompleteRuns(of: Cursor([partition: Cursor.completeOffset]))
+    }
+
+    private func read(
+        _ topic: TopicIndex, _ mode: TopicRead.Mode, for purpose: ConsumerReader.Purpose,
+        limit: Int = ConsumerLimits.readAhead, _ consumer: Consumer, _ turn: inout Turn
+    ) {
+        let id = turn.newRead(for: .consumer(consumer.id))
+        consumer.reader.readStarted(id, for: purpose)
+        context.counters[.pages] += 1
+        let partition: Partition? = if case .deliveries(let wanted) = purpose { wanted.first?.partition } else { nil }
+        let read = TopicRead(
+            topic: context.topics[topic].name, generation: context.topics[topic].definition.generation, mode: mode,
+            messageLimit: limit, byteLimit: context.settings.pageBytes, partition: partition)
+        turn.emit(.read(id, read))
+    }
+
+    func load(_ page: TopicPage, into deliveries: [PendingDelivery], _ consumer: Consumer, _ turn: inout Turn) {
+        let messages = Dictionary(page.messages.map { ($0.record.message?.offset, $0) }) { first, _ in first }
+        for delivery in deliveries where !page.more || delivery.offset <= page.cursor[delivery.partition] {
+            let found = messages[delivery.offset]
+            guard consumer.window.contains(delivery.id) else { continue }
+            if let item = found.flatMap({ visibleForm(of: $0, to: consumer) }), let message = item.record.message {
+                let matches = delivery.tag.isEmpty ? consumer.subscriptions(for: message) : []
+                consumer.window.load(item, for: matches, into: delivery.id.number)
+                continue
+            }
+            if found == nil, let state = context.topics[delivery.topic], state.definition.kind == .stream {
+                let reason: Gap.Reason = state.delivered[delivery.partition] < delivery.offset ? .lost : .expired
+                let gap = Gap(partition: delivery.partition, from: delivery.offset, to: delivery.offset, reason: reason)
+                report(gap, in: delivery.topic, to: consumer, &turn)
+            }
+            saver.drop(delivery, of: consumer, &turn)
+        }
+    }
+
+    func report(_ gap: Gap, in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) {
+        context.counters[.gaps] += 1
+        consumer.notify(.gap(topic, gap), &turn)
+    }
+
+    /// Whether a topic's messages would block the group's queue: some members have room for messages, but none of them
+    /// may consume this topic.
+    func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
+        dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
+            && !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic))
+    }
+
+    func hasFreeMember(in dispatcher: Consumer, where isAllowed: (Principal) -> Bool) -> Bool {
+        consumers.groups[dispatcher.key]?.hasFreeMember(avoiding: context.peers.unreachable.nodes) {
+            dispatcher.window.hasRoom(for: $0.principal.user) && isAllowed($0.principal)
+        } ?? false
+    }
+
+    /// Postpones reading a topic's backlog if the group cannot dispatch the topic's messages at the moment. Returns
+    /// whether it postponed the topic.
+    private func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
+        let name = context.topics[topic].name
+        guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }
+        wait(name, for: authorizer.mayShare(topic), in: dispatcher, &turn)
+        dispatcher.reader.park(name)
+        return true
+    }
+
+    func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, in dispatcher: Consumer, _ turn: inout Turn) {
+        guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed) == true else { return }
+        turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + context.settings.groupRetry)
+    }
+}

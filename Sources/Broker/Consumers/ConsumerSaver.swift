@@ -1,0 +1,57 @@
+import Model
+
+/// Carries out the actions that must wait until a consumer's progress is saved, and removes finished deliveries.
+final class ConsumerSaver {
+    private let context: ShardContext
+    private let consumers: Consumers
+
+    init(context: ShardContext, consumers: Consumers) {
+        self.context = context
+        self.consumers = consumers
+    }
+
+    /// Saves the consumer, and runs `action` once the save has been replicated. If the consumer is not durable, runs
+    /// `action` at once.
+    func save(_ consumer: Consumer, then action: ConsumerSaves.Action, _ turn: inout Turn) {
+        if consumer.isDurable { consumer.saves.saveSoon(then: action, &turn) } else { run(action, consumer, &turn) }
+    }
+
+    func run(_ action: ConsumerSaves.Action, _ consumer: Consumer, _ turn: inout Turn) {
+        switch action {
+        case .reply(let reply, let reference):
+            guard let connection = consumer.client?.connection else { return }
+            context.sessions.completeConsumerReply(of: connection)
+            turn.answer(.consumer(reply), connection, reference)
+        case .send(let serial): consumer.window.markSaved(through: serial)
+        case .release(let id):
+            guard consumer.window.contains(id) else { return }
+            consumer.window.setStage(.released, of: id.number)
+            // Send `released` now only if the delivery is in flight. If the delivery is still queued, `released` is
+            // sent when the delivery reaches the front of the queue.
+            if consumer.window[id.number]?.deadline != nil { consumer.notify(.consumer(.released(id.number)), &turn) }
+        case .admitMembers: consumers.groups[consumer.key]?.start(&turn)
+        }
+    }
+
+    /// Abandons a delivery.
+    ///
+    /// If an exactly-once delivery may have been sent, the client may still remember its number. The client would then
+    /// mistake a later message with that number for a duplicate. To prevent this, the node sends `released` before it
+    /// reuses the number. That notice makes the client forget the number.
+    func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
+        let number = delivery.id.number
+        if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {
+            consumer.window.setStage(.received, of: number)
+            save(consumer, then: .release(delivery.id), &turn)
+        } else {
+            remove(number, of: consumer, isCompleted: false, &turn)
+        }
+    }
+
+    func remove(_ number: UInt16, of consumer: Consumer, isCompleted: Bool, _ turn: inout Turn) {
+        guard let assignment = consumer.window.remove(number)?.assignment else {
+            return consumer.saves.noteProgress(&turn)
+        }
+        turn.send(.returned(assignment, isCompleted: isCompleted), to: assignment.dispatcher)
+    }
+}

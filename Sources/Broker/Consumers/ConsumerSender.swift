@@ -1,0 +1,288 @@
+import Model
+
+/// Sends the messages in a consumer's window to its client, or to the members of its group.
+///
+/// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes:
+/// - The node stores the delivery's number, and only then sends the message. If the message is sent again, it has the
+///   same number, so the client recognizes the duplicate.
+/// - The node stores the client's confirmation, and only then lets the client forget the number. After that, the
+///   message is never sent again.
+final class ConsumerSender {
+    private let context: ShardContext
+    private let consumers: Consumers
+    private let authorizer: Authorizer
+    private let saver: ConsumerSaver
+    private let memoryLimiter: GroupMemoryLimiter
+    private let loader: ConsumerLoader
+
+    init(
+        context: ShardContext, consumers: Consumers, authorizer: Authorizer, saver: ConsumerSaver,
+        memoryLimiter: GroupMemoryLimiter, loader: ConsumerLoader
+    ) {
+        self.context = context
+        self.consumers = consumers
+        self.authorizer = authorizer
+        self.saver = saver
+        self.memoryLimiter = memoryLimiter
+        self.loader = loader
+    }
+
+    /// The minimum time between two searches for overdue deliveries.
+    private static var timeoutResolution: Duration { .milliseconds(50) }
+
+    /// Sends what a consumer can send now, and refills its window.
+    func serve(_ consumer: Consumer, _ turn: inout Turn) {
+        guard consumer.isOpen, context.session(of: consumer).map({ context.sessions[$0].isCongested }) != true else {
+            return
+        }
+        let timeout = consumer.window.nextTimeout
+        var budget = context.settings.topicsPerTurn
+        var hasResumed: Bool
+        // Resume a group's postponed topics first. Otherwise, a busy topic could take every free slot in a member's
+        // window, and the postponed topics would wait forever.
+        resumeReadyTopics(of: consumer)
+        repeat {
+            while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
+                consumer.count(&turn)
+            }
+            consumer.count(&turn)
+            budget = consumer.mustPause(turn) ? -1 : budget - 1
+            let isIdle = !consumer.window.hasQueued && !consumer.reader.isReading
+            hasResumed = budget >= 0 && isIdle && resumeReadyTopics(of: consumer)
+        } while budget >= 0 && (loader.readBacklog(of: consumer, &turn) || hasResumed)
+        memoryLimiter.limitMemory(of: consumer, &turn)
+        if budget < 0 { consumer.retry(after: TopicWork.pause, &turn) }
+        if consumer.window.nextTimeout < timeout {
+            turn.schedule(.consumer(consumer.id, .ackTimeout), at: consumer.window.nextTimeout)
+        }
+    }
+
+    /// Sends or drops the next delivery. Returns false if it must wait.
+    private func send(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard consumer.window.isOpen || delivery.guarantee == .unacknowledged else { return false }
+        let deadline = consumer.options.ackTimeout.map { turn.now.monotonic + $0 } ?? .distantFuture
+        guard delivery.stage == .unconfirmed else {
+            consumer.window.markNextSent(until: deadline)
+            if delivery.stage == .released { consumer.notify(.consumer(.released(delivery.id.number)), &turn) }
+            return true
+        }
+        if consumer.key.isGroup, isWanted(delivery, by: consumer, at: turn.now) {
+            return dispatch(delivery, of: consumer, &turn)
+        }
+        if delivery.needsMessage, loader.loadMessage(of: delivery, consumer, &turn) { return false }
+        guard let item = delivery.item, isWanted(delivery, by: consumer, at: turn.now) else {
+            if !delivery.tag.isEmpty, !delivery.wasSent { consumer.notify(.consumer(.withdrawn), &turn) }
+            saver.drop(delivery, of: consumer, &turn)
+            return true
+        }
+        if delivery.guarantee == .exactlyOnce, consumer.isDurable, delivery.id.serial > consumer.window.savedThrough {
+            if !consumer.saves.isInFlight { consumer.saves.saveSoon(&turn) }
+            return false
+        }
+        context.counters[.delivered] += 1
+        let notice = ConsumerDelivery(
+            item: item, number: delivery.id.number, guarantee: delivery.guarantee, isRedelivery: delivery.wasSent,
+            subscriptions: delivery.subscriptions, tag: delivery.tag)
+        consumer.notify(.consumer(.delivery(notice)), &turn)
+        if delivery.guarantee == .unacknowledged {
+            saver.remove(delivery.id.number, of: consumer, isCompleted: true, &turn)
+        } else {
+            consumer.window.markNextSent(until: deadline)
+        }
+        return true
+    }
+
+    /// Whether a delivery should still be sent. While it waited, the message may have expired, or the consumer may have
+    /// unsubscribed or lost its permission.
+    private func isWanted(_ delivery: PendingDelivery, by consumer: Consumer, at now: Now) -> Bool {
+        if let expiry = delivery.item?.record.message?.expiry, expiry <= now.wall { return false }
+        guard delivery.tag.isEmpty else {
+            guard let item = delivery.item, let retained = RetainedMessage(row: item) else { return true }
+            guard let sessionIndex = context.session(of: consumer) else { return false }
+            return authorizer.mayReceive(retained, at: now.wall, sessionIndex)
+        }
+        guard let topic = context.topics.index(of: delivery.topic),
+            context.topics[topic].definition.generation == delivery.partition.generation
+        else { return false }
+        if consumer.key.isGroup { return true }
+        return loader.mayRead(topic, consumer)
+            && (delivery.wasSent || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
+    }
+
+    func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
+        for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
+            consumer.count(&turn)
+            if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
+            // If a group assigned the message, do not requeue it here. The group's dispatcher uses the same timeout and
+            // redelivers the message.
+            if delivery.assignment == nil {
+                consumer.window.requeue(delivery.id.number)
+            } else {
+                consumer.window.remove(delivery.id.number)
+            }
+        }
+        let next = max(consumer.window.nextTimeout, turn.now.monotonic + Self.timeoutResolution)
+        turn.schedule(.consumer(consumer.id, .ackTimeout), at: next)
+        serve(consumer, &turn)
+    }
+
+    // MARK: Commands
+
+    func acknowledge(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
+        guard consumer.window[number]?.wasSent == true else {
+            throw .invalidMessage("no delivery with the number \(number) is waiting for an acknowledgement")
+        }
+        saver.remove(number, of: consumer, isCompleted: true, &turn)
+        serve(consumer, &turn)
+    }
+
+    func confirmReceipt(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
+        guard let delivery = consumer.window[number], delivery.wasSent, delivery.guarantee == .exactlyOnce else {
+            throw .invalidMessage("no exactly-once delivery with the number \(number) is in flight")
+        }
+        switch delivery.stage {
+        case .unconfirmed:
+            consumer.window.setStage(.received, of: number)
+            saver.save(consumer, then: .release(delivery.id), &turn)
+        case .received: break
+        case .released: saver.run(.release(delivery.id), consumer, &turn)
+        }
+    }
+
+    func enqueue(
+        _ item: Sequenced, _ guarantee: DeliveryGuarantee, tag: [UInt8], for consumer: Consumer, _ turn: inout Turn
+    ) throws(Refusal) {
+        guard let message = item.record.message else { preconditionFailure("protocols enqueue only messages") }
+        try ConsumerLimits.checkSize(tag.count, of: "the tag", in: 1...ConsumerLimits.tagBytes)
+        guard consumer.window.acceptsEnqueued else { throw .rateLimited }
+        var delivery = PendingDelivery(item, message, guarantee, for: [])
+        delivery.tag = tag
+        consumer.window.append(delivery)
+        consumer.saves.noteProgress(&turn)
+        serve(consumer, &turn)
+    }
+
+    /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
+    private func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
+        guard let topic = context.topics.index(of: delivery.topic) else { return false }
+        // If the group's cursor was moved back to before this message, drop the delivery. The group will read the
+        // message from the log again.
+        if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
+            !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
+        {
+            dispatcher.window.remove(delivery.id.number)
+            return true
+        }
+        // If earlier deliveries of this topic were set aside, set this one aside too, so that the topic stays in order.
+        if dispatcher.window.hasSetAside(delivery.topic) {
+            setNextAside(of: dispatcher, &turn)
+            return true
+        }
+        let (key, isAllowed) = (dispatcher.key, authorizer.mayShare(topic))
+        // Read a message from the log only when a member can take it. Until then, it would only use memory.
+        if delivery.needsMessage, loader.hasFreeMember(in: dispatcher, where: isAllowed) {
+            if loader.loadMessage(of: delivery, dispatcher, &turn) { return false }
+            saver.drop(delivery, of: dispatcher, &turn)
+            return true
+        }
+        func canTake(_ member: Principal) -> Bool { dispatcher.window.hasRoom(for: member.user) && isAllowed(member) }
+        guard let item = delivery.item,
+            let (name, member) = consumers.groups[key]?.assign(
+                avoiding: context.peers.unreachable.nodes, where: canTake)
+        else {
+            guard loader.blocksOthers(topic, of: dispatcher) else { return false }
+            loader.wait(delivery.topic, for: isAllowed, in: dispatcher, &turn)
+            setNextAside(of: dispatcher, &turn)
+            return true
+        }
+        dispatcher.window.markNextSent(
+            until: turn.now.monotonic + member.ackTimeout, to: name, of: member.principal.user)
+        let assignment = ConsumerMessage.Assignment(dispatcher: dispatcher.address, delivery: delivery.id)
+        turn.send(
+            .assigned(member.address.id, group: key, assignment, item.record, isRedelivery: delivery.wasSent),
+            to: member.address)
+        return true
+    }
+
+    /// Moves a dispatcher's next delivery from the queue to ``SetAsideDeliveries``. If that collection grows too large,
+    /// the dispatcher drops some deliveries from it, and later reads their messages from the log again.
+    private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
+        dispatcher.window.setNextAside()
+        while let excess = dispatcher.window.removeExcess() {
+            for delivery in excess { dispatcher.reader.rewind(before: delivery) }
+            dispatcher.saves.noteProgress(&turn)
+            // Finding the deliveries to drop costs about as much as assigning 32 messages.
+            dispatcher.count(steps: 32, &turn)
+        }
+    }
+
+    func resumePolledTopics(of dispatcher: Consumer, _ turn: inout Turn) {
+        for name in consumers.groups[dispatcher.key]?.removePolledTopics() ?? [] { dispatcher.resumePostponed(name) }
+        serve(dispatcher, &turn)
+    }
+
+    /// Resumes the postponed topics that can continue because a member has room again. Returns whether it resumed any
+    /// topic.
+    @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
+        guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
+        let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {
+            dispatcher.window.hasRoom(for: $0)
+        }
+        for name in ready { dispatcher.resumePostponed(name) }
+        return !ready.isEmpty
+    }
+
+    /// Handles a group member's report that it has completed a message, or that it could not accept the message.
+    func returned(_ assignment: ConsumerMessage.Assignment, isCompleted: Bool, _ turn: inout Turn) {
+        guard let dispatcher = consumers[assignment.dispatcher.id], dispatcher.address == assignment.dispatcher,
+            dispatcher.window.contains(assignment.delivery)
+        else { return }
+        let number = assignment.delivery.number
+        let member = dispatcher.window[number]?.member
+        if let member { consumers.groups[dispatcher.key]?.unassign(from: member) }
+        if isCompleted {
+            dispatcher.window.remove(number)
+            dispatcher.saves.noteProgress(&turn)
+        } else if let member {
+            dispatcher.window.requeue(number, wasDeclined: true)
+            consumers.groups[dispatcher.key]?.pause(member)
+            dispatcher.retry(after: context.settings.groupPause, &turn)
+        }
+        serve(dispatcher, &turn)
+    }
+
+    /// Offers the latest message of a topic to the consumers that read it.
+    func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+        let (name, partition) = (message.topic, item.record.partition(of: message))
+        for consumer in consumers.receivers(ofMessageIn: name) {
+            turn.countReceivers(1, of: message)
+            guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
+            else { continue }
+            let isReadable = loader.mayRead(topic, consumer)
+            if !consumer.isOpen {
+                consumer.reader.catchUp(in: name)
+            } else if isReadable, consumer.window.room > 0, !consumer.mustPause(turn) {
+                consumer.reader.advance(to: context.topics[topic].delivered, in: name)
+                loader.append(item, to: consumer, &turn)
+            } else if isReadable || consumer.key.isGroup {
+                consumer.reader.fallBehind(before: item, message, heads: context.topics[topic].heads)
+            }
+            serve(consumer, &turn)
+        }
+    }
+
+    func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {
+        guard let consumer = consumers[id], let purpose = consumer.reader.readEnded(read) else { return }
+        guard case .success(let page) = result else { return consumer.retry(after: context.settings.groupRetry, &turn) }
+        switch purpose {
+        case .backlog(let name):
+            // If the window has filled up in the meantime, the page is read again later.
+            guard consumer.window.room >= 0 else { break }
+            for gap in page.gaps { loader.report(gap, in: name, to: consumer, &turn) }
+            for item in page.messages { loader.append(item, to: consumer, &turn) }
+            consumer.reader.advance(past: page, in: name)
+        case .deliveries(let deliveries): loader.load(page, into: deliveries, consumer, &turn)
+        }
+        serve(consumer, &turn)
+    }
+}

@@ -1,0 +1,32 @@
+import Model
+
+/// A part of a consumer's request that can take several iterations of the event loop.
+enum ConsumerStep {
+    /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
+    case scan(TopicFilter, Scan, after: TopicName? = nil)
+    /// Waits until the other nodes confirm that they forward the messages that match the filter. Messages of in-memory
+    /// topics reach this node only if it has asked for them.
+    case awaitInterest(TopicFilter)
+    /// Waits until the subscription's group has started.
+    case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
+    case finishOpening(OpenedConsumer)
+    case finishSubscribing([(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)], RequestReference)
+    case save(ConsumerSaves.Action)
+
+    enum Scan {
+        /// Makes a new subscription start at the current end of each topic.
+        case start
+        /// Finds the topics in which a resumed consumer is behind.
+        case resume
+        /// Forgets the topics that no subscription matches any more.
+        case forget
+    }
+
+    /// The `subscribe` or `unsubscribe` request that this step answers.
+    var request: RequestReference? {
+        switch self {
+        case .finishSubscribing(_, let request), .save(.reply(_, let request)): request
+        default: nil
+        }
+    }
+}

@@ -1,0 +1,66 @@
+import Model
+
+/// Limits the memory that one user's consumer groups use on this event loop.
+///
+/// There is one limit for messages and one for cursors. No messages are lost when a limit is reached, because they stay
+/// in the log.
+final class GroupMemoryLimiter {
+    private let context: ShardContext
+    private let consumers: Consumers
+
+    init(context: ShardContext, consumers: Consumers) {
+        self.context = context
+        self.consumers = consumers
+    }
+
+    private var groupMemoryLimit: GroupMemory.Usage {
+        GroupMemory.Usage(
+            positions: context.settings.consumerGroupPositionBytes, messages: context.settings.consumerGroupMessageBytes
+        )
+    }
+
+    /// The users to whom a group's memory can be charged; none if an admin is a member.
+    private func limitedUsers(of key: ConsumerKey) -> [String] {
+        guard let group = consumers.groups[key], !group.hasMember(where: context.access.isAdmin) else { return [] }
+        return group.counts.userNames
+    }
+
+    /// Chooses the user to whom a dispatcher's memory is charged.
+    func assignMemory(of dispatcher: Consumer) {
+        let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
+        consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
+    }
+
+    /// Updates the recorded memory use of a group's dispatcher, and enforces the limits. Ignores other consumers.
+    func limitMemory(of dispatcher: Consumer, _ turn: inout Turn) {
+        guard dispatcher.key.isGroup else { return }
+        let (id, limit) = (dispatcher.id, groupMemoryLimit)
+        consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
+        guard consumers.groupMemory.exceedsMessages(id, limit: limit) || exceedsPositions(dispatcher) else { return }
+        assignMemory(of: dispatcher)
+        if consumers.groupMemory.exceedsMessages(id, limit: limit) {
+            dispatcher.window.unloadMessages()
+            consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
+        }
+        // The caller still uses the dispatcher, so let a timer close it.
+        if exceedsPositions(dispatcher) { turn.schedule(.consumerGroup(dispatcher.key), at: turn.now.monotonic) }
+    }
+
+    func exceedsPositions(_ dispatcher: Consumer) -> Bool {
+        consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
+    }
+
+    /// Whether a group's dispatcher was closed to save memory, and all users in the group are still at their memory
+    /// limit for cursors.
+    func staysSuspended(_ key: ConsumerKey) -> Bool {
+        guard consumers.groups[key]?.isSuspended == true else { return false }
+        let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)
+        return !users.isEmpty && !users.contains { consumers.groupMemory.hasRoomForPositions($0, limit: limit) }
+    }
+}
+
+extension Consumer {
+    fileprivate var memoryUsage: GroupMemory.Usage {
+        GroupMemory.Usage(positions: reader.cursors.count * GroupMemory.positionBytes, messages: window.loadedBytes)
+    }
+}

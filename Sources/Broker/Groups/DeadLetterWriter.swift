@@ -1,0 +1,123 @@
+import JSON
+import Model
+
+/// Writes a message to a dead-letter topic if it is still unacknowledged after the maximum number of attempts.
+///
+/// Everyone who may read the original topic may also read its dead letters.
+final class DeadLetterWriter {
+    enum Outcome {
+        case written
+        /// The caller should try again later.
+        case failed
+        /// The message gets no dead letter.
+        case dropped
+    }
+
+    private let context: ShardContext
+
+    init(context: ShardContext) { self.context = context }
+
+    /// Writes the dead letter of a message that a group has given up.
+    func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
+        // If the topic's name is too long, it has no dead-letter topic, and the message stays only in the original
+        // topic. This can happen because older nodes do not check the length when a member joins.
+        guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
+        guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.item.record.message else {
+            return .failed
+        }
+        // The topic may have been deleted and created again. Readers of the new topic must not see this message.
+        guard context.topics[key.topic]?.definition.generation == message.generation else { return .dropped }
+        // The same dead letter can be written twice, after a crash or when another node takes over. The message id
+        // lets the broker recognize the duplicate.
+        var draft = Draft(
+            topic: letters.name, event: "dead-letter", key: message.key, publisher: "", source: "",
+            messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
+                ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
+            payload: Self.letter(key, work, message), isAwaited: false)
+        // Another loop may be deleting and recreating the topic and its dead-letter topic right now. Set the
+        // generation, so that this message cannot end up in the new dead-letter topic.
+        draft.generation = letters.generation
+        if case .failure? = context.ledger.publish([draft]).first { return .failed }
+        return .written
+    }
+
+    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicDefinition? {
+        let letters = context.find(name, &turn).flatMap { context.topics[ifKnown: $0]?.definition }
+        guard !context.isOutdated(name), let definition = context.topics[topic]?.definition else { return nil }
+        if let letters {
+            if letters.keepsDeadLetters(of: definition) { return letters }
+            // The existing dead-letter topic belongs to an earlier topic with the same name, which was deleted. Older
+            // versions of Roost left the dead-letter topic behind when they deleted a topic.
+            _ = context.ledger.destroyTopic(name, authorizedBy: letters)
+        }
+        // The dead-letter topic gets the retention of the original topic, unless a rule in the configuration sets
+        // another retention for it.
+        let retention = context.access.rule(for: name)?.retention ?? definition.settings.retention
+        let creation = TopicCreation(
+            name: name, kind: .stream, durability: .disk, owner: definition.owner, groups: definition.groups,
+            settings: TopicSettings(retention: retention, permission: definition.settings.permission),
+            source: definition)
+        switch context.ledger.createTopic(creation) {
+        case .success(let write): return write.definition
+        case .failure(.topicExists):
+            context.deliverPending(&turn)
+            guard let letters = context.topics[name]?.definition, letters.keepsDeadLetters(of: definition) else {
+                return nil
+            }
+            return letters
+        case .failure: return nil
+        }
+    }
+
+    private static func letter(_ key: GroupKey, _ work: GroupDispatcher.Work, _ message: Message) -> [UInt8] {
+        var writer = JSONWriter(reservingCapacity: message.payload.count + 320)
+        writer.beginObject()
+        writer.key("reason")
+        writer.string("delivered \(work.attempts) times; on the last attempt, \(work.trouble)")
+        writer.key("attempts")
+        writer.integer(Int64(work.attempts))
+        for (name, value): (StaticString, String) in [
+            ("group", key.name), ("topic", key.topic.text), ("partition", work.partition.description),
+        ] {
+            writer.key(name)
+            writer.string(value)
+        }
+        writer.key("offset")
+        writer.unsigned(work.offset)
+        writer.key("event")
+        writer.string(message.event)
+        if !message.publisher.isEmpty {
+            writer.key("user")
+            writer.string(message.publisher)
+        }
+        writeContent(of: message, to: &writer)
+        writer.endObject()
+        return writer.bytes
+    }
+
+    /// The size limit of a dead letter's data and headers in bytes. Escaping text for JSON can make it six times as
+    /// long, and a frame between nodes holds only 2 MiB.
+    private static let contentLimit = 1_792 << 10
+
+    /// Writes the message's content into a dead letter, in the first of these forms that is small enough:
+    ///
+    /// 1. The same format as in an event.
+    /// 2. Base64.
+    /// 3. No content. The dead letter then only refers to the message by its partition and offset.
+    private static func writeContent(of message: Message, to writer: inout JSONWriter) {
+        let headers = message.headersJSON
+        let room = contentLimit - (headers?.count ?? 0)
+        guard message.json.count > room else { return writer.content(of: message) }
+        guard message.payload.count / 3 * 4 < room else {
+            writer.key("omitted")
+            return writer.bool(true)
+        }
+        writer.key("data")
+        writer.string(base64Encode(message.payload))
+        writer.key("encoding")
+        writer.string("base64")
+        guard let headers else { return }
+        writer.key("headers")
+        writer.raw(headers)
+    }
+}

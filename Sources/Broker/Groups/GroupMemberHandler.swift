@@ -1,0 +1,187 @@
+import Model
+
+/// Serves the members of queue groups that are connected to this event loop.
+///
+/// It also holds back a delivery, for either kind of group, until earlier changes to its topic have arrived.
+final class GroupMemberHandler {
+    private let context: ShardContext
+    private let monitoring: MonitoringHandler
+    private let sharing: SharingHandler
+    private(set) var memberships: GroupMemberships
+    private var heldDeliveries = HeldDeliveries()
+
+    init(context: ShardContext, monitoring: MonitoringHandler, sharing: SharingHandler) {
+        self.context = context
+        self.monitoring = monitoring
+        self.sharing = sharing
+        memberships = GroupMemberships(settings: context.settings, location: context.location)
+    }
+
+    /// Passes a delivery to its group member. The publishing node may have changed a topic before it sent the message.
+    /// If that change has not reached this node yet, the delivery waits for it.
+    func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        let record = delivery.record
+        if record.origin == context.location.origin { return deliverNow(delivery, &turn) }
+        // If an earlier message from the same node is waiting, this one must wait too, so that they stay in order.
+        if !heldDeliveries.origins.contains(record.origin),
+            record.seen <= context.ledger.registryPosition(of: record.origin)
+        {
+            // The position check above may have counted a topic change that has only just arrived. Apply the changes
+            // now, so that the delivery is checked against them.
+            context.applyTopicChanges(&turn)
+            if record.message.map({ context.isOutdated($0.topic) }) != true { return deliverNow(delivery, &turn) }
+        }
+        guard !heldDeliveries.isFull else { return decline(delivery, &turn) }
+        let now = turn.now.monotonic
+        if heldDeliveries.isEmpty { turn.schedule(.heldDeliveries, at: now + HeldDeliveries.checkInterval) }
+        heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
+    }
+
+    /// Passes on the held deliveries whose topic changes have arrived. Declines the deliveries that have waited too
+    /// long.
+    func heldDeliveriesAreDue(_ turn: inout Turn) {
+        var positions: [Origin: UInt64] = [:]
+        for origin in heldDeliveries.origins { positions[origin] = context.ledger.registryPosition(of: origin) }
+        context.applyTopicChanges(&turn)
+        let now = turn.now.monotonic
+        let outdated = heldDeliveries.topics.filter(context.isOutdated)
+        let ready = heldDeliveries.remove(where: { entry in
+            let record = entry.delivery.record
+            return record.seen <= positions[record.origin]!
+                && record.message.map { outdated.contains($0.topic) } != true
+        })
+        let expired = heldDeliveries.remove(where: { $0.deadline <= now })
+        for delivery in ready { deliverNow(delivery, &turn) }
+        for delivery in expired { decline(delivery, &turn) }
+        if !heldDeliveries.isEmpty { turn.schedule(.heldDeliveries, at: now + HeldDeliveries.checkInterval) }
+    }
+
+    /// Removes a member from its queue group in a topic, and returns its waiting deliveries to the group.
+    func leaveGroup(in name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+        declineHeldDeliveries(to: participant.connection, in: name, &turn)
+        memberships.leave(name, participant, &turn)
+    }
+
+    /// Declines the held deliveries of a queue group member in the topic `name`, or in all topics if `name` is nil.
+    ///
+    /// Call this before the member leaves. Otherwise, the group would assume that the member has received these
+    /// messages.
+    private func declineHeldDeliveries(to connection: ConnectionID, in name: TopicName?, _ turn: inout Turn) {
+        let removed = heldDeliveries.remove(where: { entry in
+            guard case .queueGroup(let work) = entry.delivery else { return false }
+            return work.connection == connection && (name == nil || work.key.topic == name)
+        })
+        for delivery in removed { decline(delivery, &turn) }
+    }
+
+    private func deliverNow(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        switch delivery {
+        case .queueGroup(let work): deliverToMember(work, &turn)
+        case .consumerGroup(let id, let group, let assignment, let record, let isRedelivery):
+            sharing.accept(record, assignment, from: group, for: id, isRedelivery: isRedelivery, &turn)
+        }
+    }
+
+    /// Returns a delivery to its group, which pauses the member for ``ShardSettings/groupPause``. This does not count
+    /// as a delivery attempt.
+    private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
+        switch delivery {
+        case .queueGroup(let work):
+            let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
+            turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
+        case .consumerGroup(_, _, let assignment, _, _):
+            turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher)
+        }
+    }
+
+    /// Updates a connection's group membership after its subscription has become active. If the new subscription names
+    /// no group, the connection leaves its previous group.
+    func updateMembership(
+        _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let participant = context.sessions[sessionIndex].participant
+        if memberships.group(of: participant.connection, in: name) != options.map({ GroupKey(name, $0) }) {
+            declineHeldDeliveries(to: participant.connection, in: name, &turn)
+        }
+        guard let options else { return memberships.leave(name, participant, &turn) }
+        memberships.join(GroupKey(name, options), ackTimeout: options.timeout, participant, &turn)
+        memberships.activate(in: name, participant.connection, heads: context.topics[name]?.heads)
+    }
+
+    /// Delivers a message to the group member that was chosen for it, or declines the message.
+    private func deliverToMember(_ work: GroupDelivery, _ turn: inout Turn) {
+        let (connection, name) = (work.connection, work.key.topic)
+        guard let sessionIndex = context.sessions.index(of: connection),
+            context.sessions[sessionIndex].name == work.session, !context.sessions[sessionIndex].isCongested,
+            memberships.accepts(work), let message = work.item.record.message,
+            // Compare the generations. If the topic was deleted and created again, this loop may still have the old
+            // topic.
+            let topic = context.topics.index(of: name),
+            context.topics[topic].definition.generation == message.generation
+        else {
+            let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
+            return turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
+        }
+        // Groups must not deliver table rows, but an older node may still dispatch one. Acknowledge the row, so that it
+        // is not sent again.
+        guard message.row == nil else {
+            let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
+            return turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))
+        }
+        var number: UInt64?
+        if work.key.acknowledges {
+            number = memberships.add(work, &turn)
+        } else {
+            let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
+            turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))
+        }
+        if context.sessions[sessionIndex].feeds[topic] != nil {
+            let passed = memberships.reportPassedOffsets(
+                &context.sessions[sessionIndex].feeds[topic]!.unseen, before: message.offset,
+                of: work.item.record.partition(of: message), connection, in: name)
+            if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }
+        }
+        if monitoring.isTracing { monitoring.trace(work, sessionIndex, topic, &turn) }
+        context.counters[.delivered] += 1
+        let notice = DeliveryNotice(
+            item: work.item, group: work.key.name, attempt: work.attempt, acknowledgementID: number)
+        turn.emit(.notify(connection, .work(notice)))
+    }
+
+    /// Called when a group has stopped waiting for a member's acknowledgement.
+    func ackTimedOut(_ id: DeliveryID, _ connection: ConnectionID, session: String, _ turn: inout Turn) {
+        guard let sessionIndex = context.sessions.index(of: connection), context.sessions[sessionIndex].name == session
+        else { return }
+        memberships.recall(id, from: connection, &turn)
+    }
+
+    /// Removes a closing connection from its groups, and returns its waiting deliveries to them.
+    func closed(_ participant: Participant, _ turn: inout Turn) {
+        declineHeldDeliveries(to: participant.connection, in: nil, &turn)
+        memberships.closed(participant, &turn)
+    }
+
+    // MARK: Calls that are passed on to `GroupMemberships`
+
+    /// Checks whether a connection can join a queue group.
+    func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
+        memberships.refusal(topic, connection, announced: announced)
+    }
+
+    /// Announces a connection as a group member.
+    func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
+        memberships.join(key, ackTimeout: ackTimeout, participant, &turn)
+    }
+
+    /// Makes this loop decline all further group messages for a connection.
+    func stopDeliveries(to connection: ConnectionID) -> Bool { memberships.stopDeliveries(to: connection) }
+
+    func acknowledge(_ number: UInt64, _ reference: RequestReference, _ participant: Participant, _ turn: inout Turn) {
+        memberships.acknowledge(number, reference, participant, &turn)
+    }
+
+    func expired(_ number: UInt64, of connection: ConnectionID) { memberships.expired(number, of: connection) }
+
+    /// Forgets the unacknowledged messages whose dispatching node has stopped or restarted.
+    func forgetDeliveries(ofRunsExcept living: Set<Origin>) { memberships.forgetDeliveries(ofRunsExcept: living) }
+}

@@ -1,0 +1,189 @@
+import Model
+
+/// Runs the dispatchers of queue groups, and writes their progress to the log.
+final class QueueGroupHandler {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private let groupMembers: GroupMemberHandler
+    private let deadLetters: DeadLetterWriter
+    private var groups: QueueGroups
+
+    init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)
+    {
+        self.context = context
+        self.authorizer = authorizer
+        self.groupMembers = groupMembers
+        self.deadLetters = deadLetters
+        groups = QueueGroups(settings: context.settings, location: context.location)
+    }
+
+    /// Whether no group has a dispatcher on this loop.
+    var isEmpty: Bool { groups.isEmpty }
+
+    /// The number of stored groups that this loop knows.
+    var knownCount: Int { groups.knownCount }
+
+    /// Does the scheduled work of the queue groups.
+    func groupsAreDue(_ turn: inout Turn) {
+        guard groups.beginRound(at: turn.now.monotonic) else { return }
+        writeProgress(groups.recordsToWriteBeforeTakeover(at: turn.now.monotonic), &turn)
+        if let living = groups.takeOver(&context.topics, &turn) { groupMembers.forgetDeliveries(ofRunsExcept: living) }
+        writeDeadLetters(&turn)
+        writeProgress(groups.recordsToWrite(&context.topics, &turn), &turn)
+        context.deliverPending(&turn)
+        groups.endRound(&context.topics, &turn)
+    }
+
+    private func writeProgress(_ records: [GroupRecord], _ turn: inout Turn) {
+        guard !records.isEmpty else { return }
+        for case .failure in context.ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
+    }
+
+    /// Returns the reason why a connection cannot join a group; nil if it can.
+    func groupRefusal(_ filter: TopicFilter, _ command: Command.Subscribe, _ sessionIndex: SessionIndex) -> Refusal? {
+        guard let options = command.group else { return nil }
+        guard let name = filter.exact else {
+            return .invalidMessage("\"group\" needs a topic name: \"\(filter)\" is a wildcard")
+        }
+        guard !options.name.isEmpty, options.name.utf8.count <= context.settings.textBytes else {
+            return .invalidMessage("\"group\" must have 1 to \(context.settings.textBytes) bytes")
+        }
+        guard command.since == nil, command.conditions.isEmpty else {
+            return .invalidMessage(
+                "\"group\" cannot be combined with \"since\" or \"filters\": the members of a group share one "
+                    + "position in the topic")
+        }
+        guard let topic = context.topics.index(of: name) else { return .topicUnknown(name) }
+        if let refusal = authorizer.memberRefusal(sessionIndex, topic, acknowledges: options.acknowledges) {
+            return refusal
+        }
+        let key = GroupKey(name, options)
+        if options.acknowledges {
+            let principal = context.sessions[sessionIndex].principal
+            let isManager =
+                context.access.refusal(of: .manage, on: name, context.topics[topic].definition, for: principal) == nil
+            let refusal = groups.refusal(
+                of: key, to: principal.user, isManager: isManager, isAdmin: context.access.isAdmin(principal))
+            if let refusal { return refusal }
+        }
+        let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
+        return groupMembers.refusal(name, context.sessions[sessionIndex].connection, announced: announced)
+    }
+
+    private static var groupTopic: TopicCreation {
+        TopicCreation(
+            name: GroupRecord.topic, kind: .stream, durability: .disk, owner: "", groups: [],
+            settings: TopicSettings(
+                retention: Retention(messages: GroupRecord.retentionMessages), permission: .ownerOnly))
+    }
+
+    /// Stops handing out messages that need acknowledgements, and writes the groups' progress.
+    ///
+    /// - Returns: true if no message is in flight.
+    func pause(_ turn: inout Turn) -> Bool {
+        groups.pause(&turn)
+        groupsAreDue(&turn)
+        return !groups.hasMessagesInFlight
+    }
+
+    /// Stops sending messages to unreachable nodes, and schedules a reassignment of the partitions.
+    func peersChanged(_ change: Peers.Change, _ turn: inout Turn) {
+        if change.affectsReachability {
+            groups.reachChanged(context.peers.unreachable.nodes, hasRecovered: !change.recovered.isEmpty, &turn)
+        }
+        let ignoringIfUnchanged = change.affectsReachability || change.hasEndedRuns && groups.hasAssignedPartitions
+        groups.peersChanged(context.peers.runs, ignoringIfUnchanged: ignoringIfUnchanged, &turn)
+    }
+
+    /// Writes a group's record if a joining member needs one. Returns the refusal if the write fails.
+    func writeRecord(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> Refusal?
+    {
+        let generation = context.topics[topic].definition.generation
+        let record = groups.recordToJoin(
+            key, generation: generation, user: context.sessions[sessionIndex].principal.user,
+            start: context.topics[topic].heads, &context.topics, &turn)
+        guard let record else { return nil }
+        if context.find(GroupRecord.topic, &turn) == nil { _ = context.ledger.createTopic(Self.groupTopic) }
+        let result = context.ledger.publish([record.draft(isAwaited: true)]).first
+        if case .failure(let refusal)? = result { return refusal }
+        if case .success(let receipt)? = result { context.sessions[sessionIndex].noteWrite(receipt.sequence) }
+        context.deliverPending(&turn)
+        return nil
+    }
+
+    private func writeDeadLetters(_ turn: inout Turn) {
+        for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
+            switch deadLetters.write(work, of: key, &turn) {
+            case .written: groups.deadLetterWritten(of: key, &turn)
+            case .failed: groups.keepDeadLetter(work, of: key)
+            case .dropped: break
+            }
+        }
+    }
+
+    // MARK: Calls that are passed on to `QueueGroups`
+
+    /// Describes at most `limit` of this loop's groups.
+    func summaries(of topic: TopicName?, limit: Int, at time: WallTime) -> [GroupSummary] {
+        groups.summaries(of: topic, limit: limit, context.topics, at: time)
+    }
+
+    /// Starts to read the progress of groups from `$groups`.
+    func loadProgress(_ turn: inout Turn) { groups.loadProgress(&context.topics, &turn) }
+
+    /// Handles a group member that joined, left or changed, on any node.
+    func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        groups.memberChanged(event, &context.topics, &turn)
+    }
+
+    /// Starts the queue groups of a new topic.
+    func topicCreated(_ topic: TopicName) { groups.topicCreated(topic, context.topics) }
+
+    /// Removes the groups of a deleted topic.
+    func topicEnded(_ topic: TopicName, _ turn: inout Turn) { groups.topicEnded(topic, &context.topics, &turn) }
+
+    /// Enqueues a message for the groups of its topic.
+    func offer(_ item: Sequenced, _ message: Message, _ turn: inout Turn) {
+        groups.offer(item, message, &context.topics, &turn)
+    }
+
+    /// Handles a page that a group has read from the log.
+    func pageRead(_ id: ReadID, _ key: GroupKey, _ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
+        groups.page(id, key, result, &context.topics, &turn)
+    }
+
+    /// Handles a member's acknowledgement of a message.
+    func acknowledged(_ id: DeliveryID, by session: String, _ turn: inout Turn) {
+        groups.acknowledged(id, by: session, &context.topics, &turn)
+    }
+
+    /// Handles a message that could not be delivered to the chosen member.
+    func declined(_ id: DeliveryID, by session: String, _ turn: inout Turn) {
+        groups.declined(id, by: session, &context.topics, &turn)
+    }
+
+    /// Handles a message that its member did not acknowledge in time.
+    func ackTimeoutExpired(_ number: UInt64, _ turn: inout Turn) {
+        groups.ackTimeoutExpired(number, &context.topics, &turn)
+    }
+
+    /// Schedules an acknowledgement to be sent again, because it did not reach the dispatching node.
+    func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
+        groups.resendAcknowledgement(id, from: session, &turn)
+    }
+
+    /// Dispatches messages again after ``pause(_:)``.
+    func resume(_ turn: inout Turn) { groups.resume(&turn) }
+
+    /// Handles a page that was read from `$groups` during startup.
+    func recordsRead(_ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
+        groups.recordsPage(result, &context.topics, &turn)
+    }
+
+    /// What is known about a group with acknowledgements.
+    func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { groups.group(key, generation: generation) }
+
+    /// Removes expired groups to make room for others, at most once a second.
+    func forgetUnused(_ turn: inout Turn) { groups.forgetUnused(&context.topics, &turn) }
+}

@@ -1,0 +1,207 @@
+import Model
+
+/// Provides a read-only view of the state of several parts, for traces.
+protocol LoopViewSource: AnyObject { var view: LoopView { get } }
+
+/// Serves operators: status reports, counts of the cluster's clients, and traces.
+///
+/// A client can request the status once or subscribe to it. Each loop collects the status once per second, however many
+/// subscribers the loop has.
+final class MonitoringHandler {
+    private let context: ShardContext
+    private var monitoring: Monitoring
+    /// Set once, after all parts exist.
+    unowned var viewSource: (any LoopViewSource)!
+
+    init(context: ShardContext) {
+        self.context = context
+        monitoring = Monitoring(location: context.location)
+    }
+
+    /// Whether any trace needs events from this loop.
+    var isTracing: Bool { monitoring.isTracing }
+
+    private var view: LoopView { viewSource.view }
+
+    func askForReport(
+        _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        if case .cluster = command { return ask(.cluster(connection, reference), connection, &turn) }
+        if let refusal = context.access.monitoringRefusal(for: context.sessions[sessionIndex].principal) {
+            return turn.refuse(refusal, connection, reference)
+        }
+        guard case .followFigures = command else { return ask(.figures(connection, reference), connection, &turn) }
+        turn.answer(.followingFigures, connection, reference)
+        monitoring.followFigures(connection, &turn)
+    }
+
+    private func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {
+        let id = turn.newRead(for: purpose)
+        if let sessionIndex = context.sessions.index(of: connection) { context.sessions[sessionIndex].deferReply() }
+        turn.emit(.report(id))
+    }
+
+    private func answerWithReport(
+        _ result: Result<StatusReport, Refusal>, _ connection: ConnectionID, _ reference: RequestReference,
+        _ turn: inout Turn, reply: (StatusReport) -> Reply
+    ) {
+        guard context.sessions.index(of: connection) != nil else { return }
+        context.sessions.completeDeferredReply(of: connection)
+        switch result {
+        case .success(let report): turn.answer(reply(report), connection, reference)
+        case .failure(let refusal): turn.refuse(refusal, connection, reference)
+        }
+    }
+
+    func startTrace(
+        _ command: Command.Trace, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let (connection, principal) = (
+            context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal
+        )
+        let subject = command.subject
+        let action = AuditedAction(
+            .trace, on: subject.user ?? subject.topic?.text ?? "",
+            subject.user == nil ? "a topic" : subject.topic.map { "a user, in \($0)" } ?? "a user")
+        if let refusal = context.access.monitoringRefusal(for: principal) ?? monitoring.traces.refusal(of: command) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
+        context.record(action, sessionIndex, &turn)
+        monitoring.traces.start(command, connection, reference, &turn)
+    }
+
+    /// The `trace` methods of the hot path are never inlined. Otherwise, the view would enlarge the stack frames of
+    /// publishing and live delivery.
+    @inline(never) func trace(_ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn) {
+        monitoring.watches.trace(batch, results, view, &turn)
+    }
+
+    @inline(never) func trace(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard monitoring.watches.includes(message.topic) else { return }
+        monitoring.watches.trace(item, message, topic, view, &turn)
+    }
+
+    func startCensus(_ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        if let refusal = context.access.monitoringRefusal(for: context.sessions[sessionIndex].principal) {
+            return turn.refuse(refusal, connection, reference)
+        }
+        let nodes = [context.location.origin.node] + context.peers.reachable
+        guard let number = monitoring.startCensus(asking: nodes, connection, reference, &turn) else {
+            return turn.refuse(.rateLimited, connection, reference)
+        }
+        context.sessions[sessionIndex].deferReply()
+        context.sendToAllLoops(
+            .census(RequestID(origin: context.location.origin, loop: context.location.loop, number: number)), &turn)
+    }
+
+    func answerCensus(_ id: RequestID, _ turn: inout Turn) {
+        context.forwardToOtherLoops(.census(id), &turn)
+        let (names, count) = context.sessions.users
+        let users = UserList(origin: context.location.origin, loop: context.location.loop, names: names, count: count)
+        var report = CensusReport(id: id, users: users, loops: context.location.loops)
+        for (topic, count) in context.topics.followerCounts {
+            report.subscribers[topic] = count
+            guard report.subscribers.count == CensusReport.topicLimit else { continue }
+            turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
+            report.subscribers = [:]
+        }
+        report.clients = UInt64(context.sessions.clientCount)
+        turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
+    }
+
+    /// Handles the result of a `.report` effect: the status of the node and the cluster.
+    func reported(_ id: ReadID, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn) {
+        switch turn.removePendingRead(of: id) {
+        case .cluster(let connection, let reference):
+            answerWithReport(result, connection, reference, &turn) { .cluster($0.cluster) }
+        case .figures(let connection, let reference):
+            answerWithReport(result, connection, reference, &turn) { .figures($0) }
+        case .followedFigures: monitoring.figuresReported(result, context.sessions, &turn)
+        case .trace(let number): monitoring.traces.membersReported(number, result, view, &turn)
+        case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords,
+            .consumer, .consumerRecords, .numbered, .bookmark, nil:
+            break
+        }
+    }
+
+    /// The most recently refused subscriptions of a connection, newest first.
+    func refusedSubscriptions(of connection: ConnectionID) -> [RefusedSubscription] {
+        monitoring.watches.refusals.newest(SessionSummary.refusalLimit, of: connection)
+    }
+
+    /// Stops sending metrics and traces to a session if it has lost the permission to monitor.
+    func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        monitoring.checkAccess(of: context.sessions[sessionIndex], context.access, &turn)
+    }
+
+    // MARK: Calls that are passed on to `Monitoring`
+
+    /// Stops sending metrics and traces to a connection that is closing.
+    func closed(_ connection: ConnectionID, _ turn: inout Turn) { monitoring.closed(connection, &turn) }
+
+    func figuresAreDue(_ turn: inout Turn) { monitoring.figuresAreDue(&turn) }
+
+    func censusReported(_ report: CensusReport, _ turn: inout Turn) {
+        monitoring.censusReported(report, &context.sessions, &turn)
+    }
+
+    /// Handles the timeout of a census (a count of the cluster's clients).
+    func censusIsDue(_ number: UInt64, _ turn: inout Turn) { monitoring.censusIsDue(number, &context.sessions, &turn) }
+
+    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator.
+    func renewTraces(_ turn: inout Turn) { monitoring.traces.renew(&turn) }
+
+    /// Handles a report about a trace from an event loop of any node.
+    func collectTrace(_ report: TraceReport, _ turn: inout Turn) { monitoring.traces.collect(report, view, &turn) }
+
+    /// Called when the client can receive more events.
+    func drained(_ connection: ConnectionID, _ turn: inout Turn) { monitoring.traces.drained(connection, &turn) }
+
+    /// Handles a request to report events for a trace.
+    func watch(_ order: TraceOrder, _ turn: inout Turn) { monitoring.watches.watch(order, view, &turn) }
+
+    /// Stops reporting for the traces that were not renewed in time.
+    func endExpiredOrders(_ turn: inout Turn) { monitoring.watches.endExpiredOrders(&turn) }
+
+    /// Remembers that a subscription was refused, and reports it to traces.
+    func noteRefusal(of filter: TopicFilter, _ refusal: Refusal, _ session: Session, _ turn: inout Turn) {
+        monitoring.watches.noteRefusal(of: filter, refusal, session, &turn)
+    }
+
+    /// Tells the other nodes who is connected to this event loop, if that has changed.
+    func shareUsers(_ turn: inout Turn) { monitoring.watches.shareUsers(context.sessions, with: context.peers, &turn) }
+
+    /// Remembers who is connected to an event loop of another node.
+    func noteUsers(_ list: UserList) { monitoring.watches.noteUsers(list) }
+
+    /// Pings clients to check that they have read their messages.
+    func receiptsAreDue(_ turn: inout Turn) { monitoring.watches.receiptsAreDue(&turn) }
+
+    /// Handles the result of a `.ping` effect: the client has answered the ping.
+    func pingAnswered(_ connection: ConnectionID, _ number: UInt64, _ turn: inout Turn) {
+        monitoring.watches.pingAnswered(connection, number, &turn)
+    }
+
+    /// Handles the result of a `.measureOutput` effect: how much output is queued for a client.
+    func outputMeasured(_ connection: ConnectionID, _ state: OutputState, _ turn: inout Turn) {
+        monitoring.watches.outputMeasured(connection, state, &turn)
+    }
+
+    /// Reports the messages and gaps that a session receives while it catches up from the log.
+    func trace(
+        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
+        _ topic: TopicIndex, _ turn: inout Turn
+    ) { monitoring.watches.trace(items, gaps, fromLogTo: sessionIndex, topic, view, &turn) }
+
+    /// Reports which member of a group receives a message.
+    func trace(_ work: GroupDelivery, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        monitoring.watches.trace(work, sessionIndex, topic, view, &turn)
+    }
+
+    /// Reports that the connection of a subscriber has closed.
+    func traceEnd(_ end: SessionEnd, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        monitoring.watches.traceEnd(end, sessionIndex, view, &turn)
+    }
+}

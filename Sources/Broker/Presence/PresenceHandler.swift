@@ -1,0 +1,237 @@
+import Model
+
+/// Tells clients who is present in a topic, who is typing, and how many are subscribed.
+final class PresenceHandler {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private let reads: ReadScheduler
+    private var presence: Presence
+
+    init(context: ShardContext, authorizer: Authorizer, reads: ReadScheduler) {
+        self.context = context
+        self.authorizer = authorizer
+        self.reads = reads
+        presence = Presence(settings: context.settings, location: context.location)
+    }
+
+    /// The presence entries that this loop has announced.
+    var announcements: AnnouncementCounts<ConnectionID> { presence.counts }
+
+    /// The number of counted subscriptions to each topic, across all nodes.
+    var subscriberCounts: [TopicName: Int] { presence.subscriberCounts }
+
+    /// Checks the presence limits for a subscription that other clients can see, just before it becomes active. Returns
+    /// nil if the subscription is allowed.
+    func joinRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, at now: MonotonicTime) -> Refusal? {
+        guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact else {
+            return nil
+        }
+        let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
+        return presence.joinRefusal(task, in: name, of: context.sessions[sessionIndex], announced: announced, at: now)
+    }
+
+    func setTyping(
+        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        guard let topic = authorizer.authorize(.write, name, reference, sessionIndex, &turn) else { return }
+        let generation = context.topics[topic].definition.generation
+        if !isTyping {
+            presence.stopTyping(name, connection, &turn)
+        } else if !presence.startTyping(
+            name, generation: generation, state, context.sessions[sessionIndex].participant, &turn)
+        {
+            return turn.refuse(.rateLimited, connection, reference)
+        }
+        turn.answer(.typingNoted(name), connection, reference)
+    }
+
+    /// Whether an event belongs to another topic with the same name. The topic can be replaced while the event waits in
+    /// this loop's queue.
+    private func isOfOtherGeneration(_ event: PresenceEvent) -> Bool {
+        event.entry.isOfOtherGeneration(than: context.topics[event.key.scope.topic]?.definition.generation)
+    }
+
+    func typingChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        let name = event.key.scope.topic
+        guard let topic = context.topics.index(of: name), !isOfOtherGeneration(event) else { return }
+        for connection in presence.typingObservers(of: name) {
+            guard let sessionIndex = context.sessions.index(of: connection),
+                context.sessions[sessionIndex].name != event.key.connection,
+                authorizer.readRefusal(sessionIndex, topic) == nil
+            else { continue }
+            turn.emit(.notify(connection, .typing(event)))
+        }
+    }
+
+    func listPresence(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        guard
+            authorizer.isWaiting(sessionIndex, for: name)
+                || authorizer.authorize(.read, name, reference, sessionIndex, &turn) != nil
+        else { return }
+        // The answer can be large, so it is queued like a page of history.
+        context.sessions[sessionIndex].deferReply()
+        context.sessions[sessionIndex].reads.enqueue(.presence(reference, name), bytes: reference.pendingBytes)
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Starts a queued request for a presence list. Checks the read permission again, because it may have changed while
+    /// the request waited.
+    func readPresence(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        if !authorizer.isWaiting(sessionIndex, for: name),
+            let refusal = authorizer.readRefusal(sessionIndex, name, generation: nil)
+        {
+            context.sessions[sessionIndex].completeDeferredReply()
+            return turn.refuse(refusal, connection, reference)
+        }
+        let id = turn.newRead(for: .presence(connection, reference, name))
+        context.sessions[sessionIndex].reads.readStarted()
+        let options = context.sessions[sessionIndex].subscriptions[TopicFilter(name)]?.occupancy ?? []
+        let limit =
+            options.contains(.observesUsers) ? context.settings.listedMembersOfUsers : context.settings.listedMembers
+        turn.emit(.presence(id, name, limit: limit))
+    }
+
+    /// Handles the result of a `.presence` effect: the list of who is present in a topic.
+    func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>, _ turn: inout Turn) {
+        guard case .presence(let connection, let reference, let name) = turn.removePendingRead(of: id),
+            let sessionIndex = context.sessions.index(of: connection)
+        else { return }
+        context.sessions[sessionIndex].completeDeferredReply()
+        context.sessions[sessionIndex].reads.readEnded()
+        let checked = authorizer.permitted(result, of: name, generation: nil, sessionIndex, &turn)
+        // A session that has subscribed to a topic that does not exist yet may still list the topic's members. For such
+        // a session, ignore `checked`, which would refuse the unknown topic.
+        switch authorizer.isWaiting(sessionIndex, for: name) ? result : checked {
+        case .success(let list):
+            let current = list.limited(to: context.topics[name]?.definition.generation)
+            turn.answer(.presence(name, current), connection, reference)
+        case .failure(let refusal): turn.refuse(refusal, connection, reference)
+        }
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Called when a member on any node has joined, left or changed its state.
+    func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        if isOfOtherGeneration(event) {
+            presence.formerMemberChanged(event, &turn)
+        } else {
+            presence.memberChanged(event, &turn)
+        }
+    }
+
+    // MARK: Calls that are passed on to `Presence`
+
+    /// The size of a connection's presence states in bytes.
+    func byteCount(of connection: ConnectionID) -> Int { presence.byteCount(of: connection) }
+
+    /// Checks the presence options of a subscription.
+    func refusal(of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int)
+        -> Refusal?
+    { presence.refusal(of: filter, options, connection, announced: announced) }
+
+    /// Applies the presence options of a subscription that has just become active.
+    func subscribed(
+        _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
+        _ participant: Participant, generation: UInt32?, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
+    ) {
+        presence.subscribed(
+            filter, options, before: before, participant, generation: generation, channel: channel, &turn)
+    }
+
+    /// Announces the next batch of the departures that the rate limit has delayed.
+    func announceWaitingDepartures(_ turn: inout Turn) { presence.announceWaitingDepartures(&turn) }
+
+    /// Changes the state that a member shows to others.
+    func setState(
+        _ name: TopicName, _ state: [UInt8], _ reference: RequestReference, _ participant: Participant,
+        _ turn: inout Turn
+    ) { presence.setState(name, state, reference, participant, &turn) }
+
+    /// Applies the rate limit when a connection logs in as another user.
+    func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
+        presence.chargeUserChange(of: participant, at: now)
+    }
+
+    /// Updates a session's presence entries after it has authenticated as a different user.
+    func userChanged(_ participant: Participant, from previous: String, _ turn: inout Turn) {
+        presence.userChanged(participant, from: previous, &turn)
+    }
+
+    /// Keeps a subscription's presence when its topic is deleted.
+    func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
+        presence.retainAfterDeletion(of: topic, participant, &turn)
+    }
+
+    /// Moves a member's entry to another generation of its topic.
+    func moveMember(_ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn) {
+        presence.moveMember(participant, of: name, to: generation, &turn)
+    }
+
+    /// Sends the member count of a topic that has too many members to report individually.
+    func countIsDue(_ name: TopicName, _ turn: inout Turn) { presence.countIsDue(name, &turn) }
+
+    /// Counts one change towards the presence rate limit when a client ends or replaces a subscription.
+    func chargeLeaving(
+        _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
+    ) { presence.chargeLeaving(filter, old, participant, at: now) }
+
+    /// Cleans up after a subscription has ended.
+    func unsubscribed(
+        _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at address: AddressKey,
+        _ turn: inout Turn
+    ) { presence.unsubscribed(filter, old, participant, at: address, &turn) }
+
+    /// Returns the reason why a subscription with these options cannot be added; nil if it can.
+    func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {
+        presence.refusal(of: options, for: filter, from: address)
+    }
+
+    /// Applies a change of a subscription's options.
+    func changeOccupancy(
+        _ filter: TopicFilter, of connection: ConnectionID, at address: AddressKey, from old: OccupancyOptions,
+        to new: OccupancyOptions, _ turn: inout Turn
+    ) { presence.changeOccupancy(filter, of: connection, at: address, from: old, to: new, &turn) }
+
+    /// Sets the topics whose subscriber counts a connection watches, replacing its previous list.
+    func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
+        presence.watch(names, for: connection, &turn)
+    }
+
+    func subscriberCountChanged(_ name: TopicName, to count: Int, _ turn: inout Turn) {
+        presence.subscriberCountChanged(name, to: count, &turn)
+    }
+
+    func announceWaitingCounts(ofSystemTopics isSystem: Bool, _ turn: inout Turn) {
+        presence.announceWaitingCounts(ofSystemTopics: isSystem, &turn)
+    }
+
+    func reportWaitingCounts(_ turn: inout Turn) { presence.reportWaitingCounts(&turn) }
+
+    func subscriberCountIsDue(_ name: TopicName, _ turn: inout Turn) { presence.subscriberCountIsDue(name, &turn) }
+
+    /// Announces that the user has stopped typing.
+    func stopTyping(_ name: TopicName, _ connection: ConnectionID, _ turn: inout Turn) {
+        presence.stopTyping(name, connection, &turn)
+    }
+
+    /// Clears the typing indicator if the user has sent no typing notification for ``ShardSettings/typingLimit``.
+    func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
+        presence.typingIsDue(connection, name, &turn)
+    }
+
+    /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once.
+    func topicEnded(_ name: TopicName, _ turn: inout Turn) { presence.topicEnded(name, &turn) }
+
+    /// Announces the waiting departures from a topic at once, regardless of the rate limit.
+    func announceDepartures(from name: TopicName, _ turn: inout Turn) { presence.announceDepartures(from: name, &turn) }
+
+    /// Clears the typing indicators of a closing connection, and its list of watched topics.
+    func closed(_ connection: ConnectionID, _ turn: inout Turn) { presence.closed(connection, &turn) }
+}

@@ -1,0 +1,188 @@
+import Model
+
+/// Delivers the records from the loop's mailbox, in the order of their local sequence numbers.
+///
+/// A subscriber receives the messages of a topic in one of three ways. In all three, it receives each message once:
+/// - A subscriber that wants every message is on the topic's list of live receivers.
+/// - For a subscriber with filters, each message is checked individually.
+/// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``).
+final class Deliverer: RecordDeliverer {
+    private let context: ShardContext
+    private let consumers: Consumers
+    private let monitoring: MonitoringHandler
+    private let feeds: Feeds
+    private let retained: RetainedHandler
+    private let numbering: NumberingHandler
+    private let consumerSender: ConsumerSender
+    private let groups: QueueGroupHandler
+    private let consumerHandler: ConsumerHandler
+    private let topicUpdater: TopicUpdater
+    private var backlog: DeliveryBacklog
+
+    init(
+        context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds,
+        retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
+        groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int
+    ) {
+        self.context = context
+        self.consumers = consumers
+        self.monitoring = monitoring
+        self.feeds = feeds
+        self.retained = retained
+        self.numbering = numbering
+        self.consumerSender = consumerSender
+        self.groups = groups
+        self.consumerHandler = consumerHandler
+        self.topicUpdater = topicUpdater
+        backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
+    }
+
+    /// Whether records are waiting for delivery.
+    var isBehind: Bool { backlog.isBehind }
+
+    /// Whether the shard has taken records from the mailbox that it has not delivered yet.
+    var hasBacklog: Bool { !backlog.isEmpty }
+
+    /// Whether anybody on this loop waits for new messages.
+    var hasReceivers: Bool { context.topics.hasFollowers || inspectsAllMessages }
+
+    /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
+    private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
+
+    /// Empties the mailbox, and delivers as many of its records as fit into this step. Does nothing if the shard is
+    /// behind, because the loop then continues the delivery anyway. So the caller cannot rely on seeing a record.
+    func deliverPending(_ turn: inout Turn) { if !isBehind { startDelivery(of: context.ledger.drainMailbox(), &turn) } }
+
+    /// Delivers as many records as fit into this step. The shard must not be behind, and `batch` must be all that was
+    /// in the mailbox.
+    private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
+        backlog.fill(with: (batch, false))
+        deliverBacklog(upTo: backlog.receiversPerStep, &turn)
+    }
+
+    /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
+    func deliverAll(_ turn: inout Turn) { deliverAll(through: context.ledger.drainMailbox(), &turn) }
+
+    /// Delivers the backlog and then `batch`, which must be all that was in the mailbox.
+    func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
+        deliverBacklog(upTo: .max, &turn)
+        backlog.fill(with: (batch, false))
+        deliverBacklog(upTo: .max, &turn)
+    }
+
+    /// Delivers the records of the backlog until the turn has served `receiverLimit` receivers.
+    private func deliverBacklog(upTo receiverLimit: Int, _ turn: inout Turn) {
+        let batch = backlog.records
+        var touched: [TopicIndex] = []
+        var next = backlog.start
+        while next < batch.count, turn.servedReceivers < receiverLimit {
+            let item = batch[next]
+            next += 1
+            guard item.sequence > context.topics.deliveredThrough else { continue }
+            context.topics.deliveredThrough = item.sequence
+            if let transition = item.transition { topicUpdater.apply(transition, &turn) }
+            guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
+                context.topics[topic].definition.generation == message.generation
+            else { continue }
+            deliver(item, message, topic, &turn)
+            if context.topics[topic].isUnread {
+                if next < batch.count, !inspectsAllMessages {
+                    next = context.topics.skipUnreadMessages(in: batch, from: next)
+                }
+            } else if context.topics[topic].hasSilent || context.topics[topic].hasSelective, touched.last != topic {
+                touched.append(topic)
+            }
+        }
+        for topic in touched where context.topics[ifKnown: topic] != nil {
+            feeds.sendListCursor(topic, &turn)
+            for connection in context.topics[topic].selective {
+                guard let sessionIndex = context.sessions.index(of: connection),
+                    let feed = context.sessions[sessionIndex].feeds[topic], feed.selectors == nil,
+                    case .selective(let seen, let after) = feed.stage
+                else { continue }
+                feeds.goLive(sessionIndex, topic, seen: seen, after: after, &turn)
+            }
+        }
+        backlog.advance(to: next)
+    }
+
+    private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+        let partition = item.record.partition(of: message)
+        let head = context.topics[topic].delivered[partition]
+        guard message.offset > head else { return }
+        let item = context.topics[topic].isNumbered ? numbering.numbered(item, message, topic, &turn) : item
+        if monitoring.isTracing { monitoring.trace(item, message, topic, &turn) }
+        let lost = item.isLost ? message.offset : message.offset - 1
+        if message.row?.readers != nil { feeds.restrict(topic, &turn) }
+        if message.row != nil, message.topic == .retained, !item.isSilent {
+            retained.retainedChanged(message, at: item.sequence)
+        }
+        if let session = message.excludedSession { feeds.unlist(session, from: topic, &turn) }
+        if lost > head {
+            let gap = Gap(partition: partition, from: head + 1, to: lost, reason: feeds.jumpReason(topic))
+            feeds.skipMissingOffsets(gap, topic, &turn)
+        }
+        context.topics[topic].delivered.advance(partition, to: message.offset)
+        context.topics[topic].lastSequence = item.sequence
+        context.topics.appendToRecent(item, of: topic, within: context.settings)
+        if !groups.isEmpty || context.topics[topic].holdsGroups { groups.offer(item, message, &turn) }
+        if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
+        if consumers.hasFilters { consumerSender.offerToConsumers(item, message, topic, &turn) }
+        if item.isLost { return }
+        let deliveredBefore = context.counters[.delivered]
+        defer {
+            let isOwn = item.record.origin == context.location.origin
+            context.counters.latencies.noteDelivery(
+                of: item.record, isOwn: isOwn, to: context.counters[.delivered] - deliveredBefore)
+        }
+        if let list = context.topics[topic].list {
+            if item.isSilent {
+                context.topics[topic].silent.advance(partition, to: message.offset)
+            } else {
+                feeds.sendListCursor(topic, &turn)
+                context.counters[.delivered] += UInt64(context.topics[topic].listedCount)
+                turn.countReceivers(context.topics[topic].listedCount, of: message)
+                turn.emit(.fanOut(list, item))
+            }
+        }
+        guard context.topics[topic].hasSelective else { return }
+        var selected = SelectedMessage(message)
+        for connection in context.topics[topic].selective {
+            turn.countReceivers(1, of: message)
+            guard let sessionIndex = context.sessions.index(of: connection),
+                case .selective(let seen, let after) = context.sessions[sessionIndex].feeds[topic]?.stage,
+                item.sequence > after, message.offset > seen[partition]
+            else { continue }
+            feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
+        }
+    }
+
+    /// Delivers the pending messages up to the latest offsets of the given topics, as far as they fit into this step.
+    func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
+        guard !isBehind else { return }
+        let moment = context.ledger.heads(of: names)
+        startDelivery(of: moment.batch, &turn)
+        guard !isBehind else { return }
+        context.topics.deliveredThrough = max(context.topics.deliveredThrough, moment.sequence)
+        for (name, heads) in zip(names, moment.heads) {
+            if let topic = context.topics.index(of: name) { raiseHeads(heads, topic) }
+        }
+    }
+
+    /// Marks a topic's messages up to `heads` as delivered. This matters for a memory topic: this node never receives
+    /// the messages that were published before the other nodes began to forward the topic.
+    private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
+        let generation = context.topics[topic].definition.generation
+        for (partition, offset) in heads.offsets where partition.generation == generation {
+            context.topics[topic].delivered.advance(partition, to: offset)
+        }
+    }
+
+    /// Takes up to `count` records from the mailbox, if the backlog is empty.
+    func fillBacklog(takingAtMost count: Int) {
+        if !hasBacklog { backlog.fill(with: context.ledger.drainMailbox(atMost: count)) }
+    }
+
+    /// Delivers one step of the backlog.
+    func deliverStep(_ turn: inout Turn) { deliverBacklog(upTo: backlog.receiversPerStep, &turn) }
+}

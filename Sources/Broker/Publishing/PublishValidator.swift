@@ -1,0 +1,84 @@
+import Model
+
+/// Checks a publish against the limits and the client's permissions.
+final class PublishValidator {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private let topicHandler: TopicHandler
+
+    init(context: ShardContext, authorizer: Authorizer, topicHandler: TopicHandler) {
+        self.context = context
+        self.authorizer = authorizer
+        self.topicHandler = topicHandler
+    }
+
+    /// Returns the reason why a publish is refused; nil if it is accepted.
+    func check(_ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Refusal? {
+        if let refusal = authorizer.admitRequest(sessionIndex, at: turn.now) { return refusal }
+        if let refusal = checkFormat(of: publish) { return refusal }
+        let topic: TopicIndex
+        do throws(Refusal) {
+            topic = try topicHandler.findOrCreate(
+                publish.topic, toDo: .write, defaults: publish.createsTopic, sessionIndex, &turn)
+        } catch { return error }
+        let definition = context.topics[topic].definition
+        if let refusal = context.access.refusal(
+            of: .write, on: publish.topic, definition, for: context.sessions[sessionIndex].principal)
+        {
+            return refusal
+        }
+        if let time = publish.scheduledAt,
+            definition.isTakenOver(after: time, from: context.sessions[sessionIndex].principal.user)
+        {
+            return .topicUnknown(publish.topic)
+        }
+        if publish.isFromDatabase, definition.kind == .stream {
+            return .invalidMessage(
+                "topic \"\(publish.topic)\" is a stream: \"source\": \"database\" works only with tables")
+        }
+        if case .changed(_?) = publish.readers, definition.kind == .stream {
+            return .invalidMessage("topic \"\(publish.topic)\" is a stream: only rows of a table have \"readers\"")
+        }
+        if definition.durability == .memory, publish.acknowledgement.waits, !publish.acceptsMemoryTopic {
+            return .notSupported(
+                "topic \"\(publish.topic)\" is kept in memory: \"ack\" must be \"none\" or \"accepted\"")
+        }
+        return nil
+    }
+
+    /// Returns the reason why a message is invalid in every topic; nil if there is none.
+    func checkFormat(of publish: Command.Publish) -> Refusal? {
+        guard publish.headers.count <= MessageMetadata.headerLimit else {
+            return .invalidMessage(
+                "the message has \(publish.headers.count) headers; it may have at most \(MessageMetadata.headerLimit)")
+        }
+        let size = publish.payload.count + publish.headers.byteCount
+        guard size <= context.settings.messageBytes else {
+            return .invalidMessage(
+                "the message has \(size) bytes; it may have at most \(context.settings.messageBytes)")
+        }
+        if let refusal = context.checkLength(of: "event", publish.event) ?? context.checkLength(of: "key", publish.key)
+            ?? context.checkLength(of: "messageId", publish.messageID)
+            ?? context.checkLength(of: "except", publish.excludedSession)
+        {
+            return refusal
+        }
+        if let timeToLive = publish.timeToLive, timeToLive <= .zero {
+            return .invalidMessage("\"ttl\" must be 1 millisecond or more")
+        }
+        return nil
+    }
+
+    /// Converts a client's publish into a write of one table row. The returned `draft` carries the client's rights on
+    /// the table, because the sequencer checks them later.
+    func draftRow(_ publish: Command.Publish, _ definition: TopicDefinition, _ principal: Principal) throws(Refusal)
+        -> (message: RowMessage, draft: RowDraft)
+    {
+        let message = try RowMessage(publish)
+        if let refusal = context.checkLength(of: "key", message.key) { throw refusal }
+        let draft = RowDraft(
+            readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
+            writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
+        return (message, draft)
+    }
+}

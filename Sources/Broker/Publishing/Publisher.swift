@@ -1,0 +1,149 @@
+import Model
+
+/// Collects publishes in a batch, passes the batch to the sequencer, and answers the clients.
+final class Publisher {
+    private let context: ShardContext
+    private let acknowledger: Acknowledger
+    private let monitoring: MonitoringHandler
+    private let retained: RetainedHandler
+    private let rowDeletions: RowDeleter
+    private let presence: PresenceHandler
+    private let validator: PublishValidator
+    private let deliverer: Deliverer
+
+    init(
+        context: ShardContext, acknowledger: Acknowledger, monitoring: MonitoringHandler, retained: RetainedHandler,
+        rowDeletions: RowDeleter, presence: PresenceHandler, validator: PublishValidator, deliverer: Deliverer
+    ) {
+        self.context = context
+        self.acknowledger = acknowledger
+        self.monitoring = monitoring
+        self.retained = retained
+        self.rowDeletions = rowDeletions
+        self.presence = presence
+        self.validator = validator
+        self.deliverer = deliverer
+    }
+
+    /// Checks a publish and adds it to the batch.
+    ///
+    /// - Parameter known: the message's topic, if the caller has looked it up already.
+    func stage(
+        _ publish: Command.Publish, to known: TopicIndex?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ batch: inout PublishBatch, _ turn: inout Turn
+    ) {
+        var refusal = validator.check(publish, sessionIndex, &turn)
+        var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
+        let definition = (known ?? context.topics.indexWithoutCopying(of: publish.topic)).map {
+            context.topics[$0].definition
+        }
+        if refusal == nil, let definition, definition.kind == .table {
+            do throws(Refusal) {
+                let (message, draft) = try validator.draftRow(
+                    publish, definition, context.sessions[sessionIndex].principal)
+                (key, payload, row) = (message.key, message.payload, draft)
+            } catch { refusal = error }
+        }
+        if refusal == nil, row != nil, rowDeletions.isFull(publish.topic) { refusal = .rateLimited }
+        var level = publish.acknowledgement
+        if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory { level = .accepted }
+        var entry = PublishBatch.Entry(
+            connection: context.sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
+            acknowledgement: level, refusal: refusal)
+        guard refusal == nil else { return batch.entries.append(entry) }
+        var draft = Draft(
+            topic: publish.topic, event: publish.event, key: key,
+            publisher: publish.publisher ?? context.sessions[sessionIndex].principal.user,
+            source: publish.isFromDatabase ? Message.databaseSource : context.sessions[sessionIndex].name,
+            messageID: publish.messageID, timeToLive: publish.timeToLive, payload: payload,
+            needsOwnRecord: level == .replicated, isAwaited: level.waits, row: row,
+            metadata: MessageMetadata(
+                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
+        draft.generation = definition?.generation
+        if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
+            draft.governingTopics = ScheduleReport.audience(of: payload)?.topics ?? []
+        }
+        entry.refusal = retained.retain(draft)
+        guard entry.refusal == nil else { return batch.entries.append(entry) }
+        let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
+        if waitsForRow || level.waits { context.sessions[sessionIndex].deferReply() }
+        if waitsForRow {
+            entry.heldBytes = draft.size + reference.pendingBytes
+            context.sessions[sessionIndex].hold(bytes: entry.heldBytes)
+            rowDeletions.append(draft, entry)
+            batch.removals.insert(publish.topic)
+        } else {
+            batch.drafts.append(draft)
+            batch.entries.append(entry)
+        }
+    }
+
+    /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent
+    /// at once.
+    func sequence(_ batch: inout PublishBatch, _ turn: inout Turn) {
+        defer { batch = PublishBatch() }
+        guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
+        let results = batch.drafts.isEmpty ? [] : context.ledger.publish(batch.drafts)
+        precondition(results.count == batch.drafts.count, "a sequencer answers every draft")
+        if monitoring.isTracing { monitoring.trace(batch, results, &turn) }
+        var next = 0
+        for entry in batch.entries {
+            if let refusal = entry.refusal {
+                turn.refuse(refusal, entry.connection, entry.reference)
+                continue
+            }
+            acknowledge(entry, results[next], &turn)
+            next += 1
+        }
+        if next > 0 { deliverer.deliverPending(&turn) }
+        readForRemovals(of: batch.removals, &turn)
+    }
+
+    private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
+        guard !tables.isEmpty else { return }
+        // The reads must find the rows that were written before the deletion, even if they are not delivered yet.
+        let last = deliverer.isBehind ? context.ledger.lastSequence : context.topics.deliveredThrough
+        for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, &turn) }
+    }
+
+    private func acknowledge(_ entry: PublishBatch.Entry, _ result: Result<Receipt, Refusal>, _ turn: inout Turn) {
+        switch result {
+        case .failure(let refusal):
+            if entry.acknowledgement.waits { context.sessions.completeDeferredReply(of: entry.connection) }
+            turn.refuse(refusal, entry.connection, entry.reference)
+        case .success(let receipt):
+            context.counters[.published] += 1
+            // The connection may have closed while its publish was queued.
+            guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
+            context.sessions[sessionIndex].noteWrite(receipt.sequence)
+            // A user who has sent a message has stopped typing.
+            presence.stopTyping(entry.topic, entry.connection, &turn)
+            let reply = Reply.published(entry.topic, receipt, entry.acknowledgement)
+            switch entry.acknowledgement {
+            case .none: break
+            case .accepted:
+                if entry.reference.wantsReply {
+                    context.counters.latencies.noteAcknowledgement(.accepted, since: turn.now.monotonic)
+                }
+                turn.answer(reply, entry.connection, entry.reference)
+            case .stored, .replicated:
+                acknowledger.awaitDurability(
+                    entry.acknowledgement, receipt.sequence, .reply(reply), entry.connection, entry.reference, &turn)
+            }
+        }
+    }
+
+    /// Called when the last value of a row has been read for its deletion. Continues with the publishes that were
+    /// waiting for this read.
+    func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
+        // Apply the pending records first, because one of them may have deleted the table.
+        context.deliverPending(&turn)
+        var batch = rowDeletions.rowRead(id, result, of: name)
+        sequence(&batch, &turn)
+    }
+}
+
+extension Acknowledgement {
+    /// Whether the reply must wait until the message is on disk.
+    var waits: Bool { self == .stored || self == .replicated }
+}

@@ -1,0 +1,218 @@
+import Model
+
+/// Starts and cancels SQL queries, and passes their results on while the session may read them.
+final class QueryHandler {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private var queries: RunningQueries
+
+    init(context: ShardContext, authorizer: Authorizer) {
+        self.context = context
+        self.authorizer = authorizer
+        queries = RunningQueries(settings: context.settings)
+    }
+
+    func startQuery(_ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        do throws(Refusal) { try queries.enqueue(query, reference, connection) } catch {
+            return turn.refuse(error, connection, reference)
+        }
+        context.sessions[sessionIndex].deferReply()
+        runQueries(sessionIndex, &turn)
+    }
+
+    /// Starts the queries of a session that can run now.
+    private func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        while let next = queries.next(for: context.sessions[sessionIndex].connection) {
+            runQuery(next.query, next.reference, sessionIndex, &turn)
+            queries.pause(context.sessions[sessionIndex].connection, afterParsing: next.query.sql, &turn)
+        }
+    }
+
+    /// Starts a connection's queued queries after a pause, or after ``checkQueries(_:_:)`` has ended a running one.
+    func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
+        queries.endPause(of: connection)
+        if let sessionIndex = context.sessions.index(of: connection) { runQueries(sessionIndex, &turn) }
+    }
+
+    private func runQuery(
+        _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        do throws(Refusal) {
+            let statement = try SQLStatement(query.sql)
+            let tables = try readableTopics(of: statement, sessionIndex, &turn)
+            let id = QueryID(rawValue: turn.nextNumber())
+            let principal = context.sessions[sessionIndex].principal
+            let viewer = context.access.isAdmin(principal) ? nil : principal
+            queries.register(
+                RunningQuery(connection: connection, reference: reference, topics: tables, viewer: viewer), as: id)
+            turn.emit(
+                .query(
+                    id,
+                    QueryTask(
+                        query: query, statement: statement, topics: tables, viewer: viewer, user: principal.user,
+                        connection: connection)))
+        } catch {
+            context.sessions.completeDeferredReply(of: connection)
+            turn.refuse(error, connection, reference)
+        }
+    }
+
+    /// Returns the topics that a statement names. A topic that the session may not read is reported as unknown.
+    private func readableTopics(of statement: SQLStatement, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        throws(Refusal) -> [TopicDefinition]
+    {
+        var tables: [TopicDefinition] = []
+        var names: Set<String> = []
+        for table in statement.tables where names.insert(table.name).inserted {
+            var found: TopicDefinition?
+            if let name = try? TopicName(table.name), let topic = context.find(name, &turn),
+                authorizer.readRefusal(sessionIndex, topic) == nil
+            {
+                found = context.topics[ifKnown: topic]?.definition
+            }
+            guard let found else { throw .tableUnknown(table.name) }
+            if found.name.text == ScheduleReport.topic,
+                !context.access.isAdmin(context.sessions[sessionIndex].principal)
+            {
+                throw .notSupported(
+                    "topic \"\(found.name)\" is filtered by each user's permissions, so only admins can query it "
+                        + "with SQL: read its history instead")
+            }
+            tables.append(found)
+        }
+        return tables
+    }
+
+    /// Returns a running query and its session, if the session may still get the query's results.
+    private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
+        // Queries read the log directly, so a result can be newer than the permissions that this loop knows.
+        context.applyTopicChanges(&turn)
+        checkQueries([id], &turn)
+        guard let running = queries[id], let sessionIndex = context.sessions.index(of: running.connection) else {
+            return nil
+        }
+        return (running, sessionIndex)
+    }
+
+    /// Ends each of these queries if its session has lost the right to run it.
+    ///
+    /// It is not enough to withhold the rows. The text of an error, and the time at which it occurs, also reveal what a
+    /// query has read.
+    private func checkQueries(_ ids: [QueryID], _ turn: inout Turn) {
+        for id in ids {
+            guard let running = queries[id], let sessionIndex = context.sessions.index(of: running.connection),
+                let refusal = refusal(ofContinuing: running, sessionIndex)
+            else { continue }
+            _ = queries.remove(id)
+            turn.emit(.cancelQuery(id))
+            context.sessions.completeDeferredReply(of: running.connection)
+            turn.refuse(refusal, running.connection, running.reference)
+            // Start the next query from a timer. This method can be called while records are being delivered, and
+            // starting a query here could begin a second delivery in the middle of the first.
+            turn.schedule(.queuedQueries(running.connection), at: turn.now.monotonic)
+        }
+    }
+
+    /// Checks that the session may still receive the query's results. Returns nil if it may, and the refusal otherwise.
+    /// Since the query started, a topic may have been deleted, or the session may have lost rights.
+    private func refusal(ofContinuing query: RunningQuery, _ sessionIndex: SessionIndex) -> Refusal? {
+        if let gone = query.topics.first(where: { !isReadable($0, sessionIndex) }) {
+            return .tableUnknown(gone.name.text)
+        }
+        let principal = context.sessions[sessionIndex].principal
+        let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
+        guard hidesMessages, !context.access.isAdmin(principal) else { return nil }
+        // The session's token may have changed, but the query still selects the rows that the original token can read.
+        // The query may continue only if the current token can read all of those rows too.
+        if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
+        return .queryWrong("your new token may not read everything that the query reads: run the query again")
+    }
+
+    /// Whether the topic still exists with the same generation and kind, and the session may read it.
+    private func isReadable(_ definition: TopicDefinition, _ sessionIndex: SessionIndex) -> Bool {
+        authorizer.readRefusal(sessionIndex, definition.name, generation: definition.generation) == nil
+            && context.topics[definition.name]?.definition.kind == definition.kind
+    }
+
+    /// Sends the last reply of a query, and starts the next queued query.
+    private func sendLastReply(_ id: QueryID, _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: () -> Reply) {
+        guard let running = queries.remove(id) else { return }
+        context.sessions.completeDeferredReply(of: running.connection)
+        switch reply() {
+        case .refused(let refusal): turn.refuse(refusal, running.connection, running.reference)
+        case let reply: turn.answer(reply, running.connection, running.reference)
+        }
+        runQueries(sessionIndex, &turn)
+    }
+
+    func cancelQueries(_ id: [UInt8], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        var count = 0
+        // Queued queries are cancelled first. Otherwise, one of them would start when a running query ends.
+        for query in queries.removeWaiting(id, of: connection) {
+            context.sessions.completeDeferredReply(of: connection)
+            turn.answer(.rows(.cancelled(number: 0)), connection, query.reference)
+            count += 1
+        }
+        for query in queries.running(id, of: connection) {
+            // This query may have ended already. Ending a query starts the next one, which first applies pending
+            // permission changes. Those changes can end other queries.
+            guard let number = queries[query]?.chunks else { continue }
+            turn.emit(.cancelQuery(query))
+            sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
+            count += 1
+        }
+        turn.answer(.queriesCancelled(count), connection, reference)
+    }
+
+    /// Handles one chunk of a running query's result.
+    func queried(_ id: QueryID, _ chunk: QueryChunk, _ turn: inout Turn) {
+        guard let (running, sessionIndex) = permittedQuery(id, &turn) else { return }
+        if chunk.end != nil { return sendLastReply(id, sessionIndex, &turn) { .rows(chunk) } }
+        turn.answer(.rows(chunk), running.connection, running.reference)
+        queries.answered(id, chunk: chunk.number, isCongested: context.sessions[sessionIndex].isCongested, &turn)
+    }
+
+    /// Called when a query could not start, or failed.
+    func queryRefused(_ id: QueryID, _ refusal: Refusal, _ turn: inout Turn) {
+        guard let (_, sessionIndex) = permittedQuery(id, &turn) else { return }
+        sendLastReply(id, sessionIndex, &turn) { .refused(refusal) }
+    }
+
+    /// Ends the queries that a connection may no longer run.
+    func checkAccess(of connection: ConnectionID, _ turn: inout Turn) {
+        checkQueries(queries.running(of: connection), &turn)
+    }
+
+    /// Ends the queries on a topic whose sessions may no longer read it.
+    func checkAccess(to name: TopicName, _ turn: inout Turn) { checkQueries(queries.running(on: name), &turn) }
+
+    // MARK: Calls that are passed on to `RunningQueries`
+
+    /// The approximate memory of a connection's queries in bytes.
+    func byteCount(of connection: ConnectionID) -> Int { queries.byteCount(of: connection) }
+
+    /// Resumes a connection's paused queries when the connection has room for more output.
+    func drained(_ connection: ConnectionID, _ turn: inout Turn) { queries.drained(connection, &turn) }
+
+    /// Cancels the queries of a closed connection.
+    func closed(_ connection: ConnectionID, _ turn: inout Turn) { queries.closed(connection, &turn) }
+}
+
+extension Principal {
+    /// Whether this principal has at least the row access of `other`. Each row lists the users and groups that may read
+    /// it, so this compares the user names and the groups.
+    fileprivate func readsAllRows(of other: Principal) -> Bool {
+        let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
+        return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))
+    }
+}
+
+extension QueryChunk {
+    /// The last chunk of a query that the client cancelled.
+    fileprivate static func cancelled(number: Int) -> QueryChunk {
+        QueryChunk(number: number, columns: [], rows: [], figures: QueryFigures(), end: .cancelled)
+    }
+}

@@ -1,0 +1,129 @@
+import Model
+
+/// Stores, deletes and looks up retained messages. They are rows of the table `$retained`.
+final class RetainedHandler {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private let reads: ReadScheduler
+
+    init(context: ShardContext, authorizer: Authorizer, reads: ReadScheduler) {
+        self.context = context
+        self.authorizer = authorizer
+        self.reads = reads
+    }
+
+    /// If the message has the ``RetainedMessage/marker`` header, stores it as its topic's retained message. Returns the
+    /// refusal if that fails. Tables have no retained message, because each of their rows has its own permissions.
+    ///
+    /// Call this before the message gets its sequence number, so that the row in `$retained` is written first. An
+    /// acknowledgement of the message then confirms the row too. Also, a client that subscribes just after the message
+    /// was delivered always finds the row.
+    func retain(_ draft: Draft) -> Refusal? {
+        guard draft.isRetained, let generation = context.topics[draft.topic]?.definition.generation else { return nil }
+        return context.ledger.retain(draft, generation: generation)
+    }
+
+    /// Deletes the retained message of a deleted topic. A failure is harmless: the row records the topic's generation,
+    /// and readers ignore rows of deleted generations.
+    func deleteRetained(of name: TopicName) {
+        if context.topics.index(of: .retained) != nil {
+            _ = context.ledger.publish([RetainedMessage.deletion(of: name)])
+        }
+    }
+
+    /// Notes that a row of `$retained` has changed.
+    func retainedChanged(_ row: Message, at sequence: UInt64) {
+        guard let name = try? TopicName(row.key ?? ""), let topic = context.topics.index(of: name) else { return }
+        context.topics[topic].retainedSequence = sequence
+    }
+
+    func readRetained(
+        _ filter: TopicFilter, after last: TopicName?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        context.deliverPending(&turn)
+        var lookup = RetainedLookup(reference: reference, names: [], page: RetainedPage())
+        if let name = filter.exact {
+            lookup.names = [name]
+        } else if context.topics.index(of: .retained) != nil {
+            let portion = context.topics.names.matching(filter, after: last, limit: RetainedLookup.topicLimit)
+            (lookup.names, lookup.page.next) = (portion.names[...], portion.last)
+        }
+        context.sessions[sessionIndex].deferReply()
+        let bytes = reference.pendingBytes + lookup.names.count * MemoryLayout<TopicName>.stride
+        context.sessions[sessionIndex].reads.enqueue(.retained(lookup), bytes: bytes)
+        // For every page after the first, wait for the next iteration of the event loop. This keeps a long search from
+        // blocking other connections.
+        guard last == nil else { return turn.schedule(.listing(context.sessions[sessionIndex].connection), at: .zero) }
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Reads the next row of a lookup, or replies if none is left.
+    func continueLookup(_ lookup: RetainedLookup, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        var lookup = lookup
+        let connection = context.sessions[sessionIndex].connection
+        lookup.names = lookup.names.drop { authorizer.readable($0, sessionIndex) == nil }
+        guard let name = lookup.names.first, let table = context.topics[.retained]?.definition else {
+            let now = turn.now.wall
+            lookup.page.messages.removeAll { !isCurrent($0, at: now, sessionIndex) }
+            context.sessions[sessionIndex].completeDeferredReply()
+            return turn.answer(.retained(lookup.page), connection, lookup.reference)
+        }
+        let read = TopicRead(
+            topic: table.name, generation: table.generation,
+            mode: .row(name.text, through: context.topics.deliveredThrough), messageLimit: 1,
+            byteLimit: context.settings.pageBytes)
+        let id = turn.newRead(for: .retained(connection, lookup))
+        context.sessions[sessionIndex].reads.readStarted()
+        turn.emit(.read(id, read))
+    }
+
+    /// Handles the result of reading a retained message from the table `$retained`. The message belongs to the first
+    /// topic in `lookup.names`.
+    func retainedRead(
+        _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
+    ) {
+        guard let sessionIndex = context.sessions.index(of: connection) else { return }
+        context.sessions[sessionIndex].reads.readEnded()
+        switch result {
+        case .failure(let refusal):
+            context.sessions[sessionIndex].completeDeferredReply()
+            turn.refuse(refusal, connection, lookup.reference)
+        case .success(let rows):
+            var lookup = lookup
+            let name = lookup.names.removeFirst()
+            lookup.page.messages += rows.messages.compactMap(RetainedMessage.init(row:))
+            let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
+            let isFull =
+                bytes >= context.settings.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
+            if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
+            // Finish this lookup before starting another. An unfinished lookup holds its messages in memory, so only a
+            // few should be in progress at a time.
+            context.sessions[sessionIndex].reads.requeue(.retained(lookup))
+        }
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Whether a retained message may still be sent. Returns false if a newer message replaced it during the lookup:
+    /// the subscriber gets the newer one from the live stream, and must not get the old one afterwards.
+    private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
+        guard let topic = context.topics.index(of: retained.message.topic) else { return false }
+        return context.topics[topic].retainedSequence <= retained.row.sequence
+            && authorizer.mayReceive(retained, at: now, sessionIndex)
+    }
+}
+
+extension Draft {
+    /// Whether the message replaces the retained message of its topic.
+    var isRetained: Bool { metadata?.headers.contains(RetainedMessage.marker) == true && row == nil }
+}
+
+extension Ledger {
+    /// Writes the row of a retained message. Returns the reason if that fails.
+    func retain(_ draft: Draft, generation: UInt32) -> Refusal? {
+        switch write(RetainedMessage.row(for: draft, generation: generation), creating: RetainedMessage.tableCreation) {
+        case .failure(.rowUnknown), .success: nil
+        case .failure(let refusal): refusal
+        }
+    }
+}

@@ -1,0 +1,200 @@
+import Model
+
+/// Opens and authenticates sessions, watches their tokens, and passes instructions to a user's sessions.
+final class SessionHandler {
+    private let context: ShardContext
+    private let monitoring: MonitoringHandler
+    private let queries: QueryHandler
+    private let presence: PresenceHandler
+    private let consumerLifecycle: ConsumerLifecycle
+    private let topicWorker: TopicWorker
+    private var instructions = PendingInstructions()
+
+    init(
+        context: ShardContext, monitoring: MonitoringHandler, queries: QueryHandler, presence: PresenceHandler,
+        consumerLifecycle: ConsumerLifecycle, topicWorker: TopicWorker
+    ) {
+        self.context = context
+        self.monitoring = monitoring
+        self.queries = queries
+        self.presence = presence
+        self.consumerLifecycle = consumerLifecycle
+        self.topicWorker = topicWorker
+    }
+
+    /// Opens the session of a connection.
+    func open(
+        _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int?, speaking dialect: String,
+        from address: AddressKey, _ turn: inout Turn
+    ) {
+        let known = principal ?? Principal(user: "", roles: [])
+        var session = Session(connection: connection, name: name, principal: known, dialect: dialect)
+        session.isUnauthenticated = principal == nil
+        session.address = address
+        let sessionIndex = context.sessions.insert(session, rate: rate, at: turn.now.monotonic)
+        scheduleExpiry(sessionIndex, &turn)
+        let limit = principal == nil ? context.settings.firstMessageLimit : nil
+        if let limit { turn.schedule(.firstMessage(connection), at: turn.now.monotonic + limit) }
+        turn.emit(.notify(connection, .opened(session: name, known, authenticateWithin: limit)))
+    }
+
+    /// Opens an additional session on a connection, called a branch.
+    func open(_ branch: ConnectionID, branching connection: ConnectionID) {
+        guard let parent = context.sessions.index(of: connection).map({ context.sessions[$0] }) else {
+            preconditionFailure("a branch is opened while its connection is")
+        }
+        var session = Session(
+            connection: branch, name: parent.name, principal: parent.principal, dialect: parent.dialect,
+            root: connection)
+        session.isUnauthenticated = parent.isUnauthenticated
+        session.principal.grants = [:]
+        context.sessions.insert(session)
+    }
+
+    /// Sets the session's principal after it has been verified, and replies to the authentication request.
+    func authenticate(
+        _ sessionIndex: SessionIndex, as principal: Principal, _ reference: RequestReference, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        let mayDoTheSame =
+            !context.sessions[sessionIndex].isUnauthenticated
+            && context.sessions[sessionIndex].principal.hasRights(of: principal)
+        let before = context.sessions[sessionIndex].principal.user
+        context.sessions[sessionIndex].isUnauthenticated = false
+        context.sessions.setPrincipal(principal, of: sessionIndex)
+        turn.cancel(.firstMessage(connection))
+        if principal.user != before {
+            presence.userChanged(context.sessions[sessionIndex].participant, from: before, &turn)
+        }
+        scheduleExpiry(sessionIndex, &turn)
+        turn.answer(.authenticated(principal), connection, reference)
+        // Most clients only renew their token. Their permissions do not change, so no topic needs to be rechecked.
+        if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
+    }
+
+    /// Disconnects a client that has not authenticated in time.
+    func firstMessageIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
+        guard let sessionIndex = context.sessions.index(of: connection),
+            context.sessions[sessionIndex].isUnauthenticated
+        else { return }
+        turn.emit(.notify(connection, .refused(.authenticationRequired)))
+        endUnauthenticated(sessionIndex, .authenticationRequired, &turn)
+    }
+
+    private func endUnauthenticated(_ sessionIndex: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
+        context.counters[.unauthenticated] += 1
+        turn.emit(
+            .close(
+                context.sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
+    }
+
+    /// Rechecks a session's permissions for its metrics, traces, queries and subscriptions, including all topics that
+    /// match its wildcards.
+    func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        monitoring.checkAccess(sessionIndex, &turn)
+        queries.checkAccess(of: context.sessions[sessionIndex].connection, &turn)
+        consumerLifecycle.checkConsumer(sessionIndex, &turn)
+        topicWorker.enqueueAccessCheck(sessionIndex, &turn)
+    }
+
+    /// Schedules a warning that the session's token is about to expire. Replaces any warning that was scheduled for an
+    /// earlier token.
+    private func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        let wasWarned = context.sessions[sessionIndex].wasWarnedOfExpiry
+        context.sessions[sessionIndex].wasWarnedOfExpiry = false
+        guard let expiry = context.sessions[sessionIndex].principal.expiry else {
+            return turn.cancel(.token(connection))
+        }
+        let warning = expiry - context.settings.expiryWarning
+        // If the new token is short-lived, its warning may already be due. A client that answers each warning with
+        // another such token would then cause a tight loop. To prevent this, delay the warning.
+        let pause: Duration = wasWarned ? min(context.settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
+        turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
+    }
+
+    /// Warns the client that its token is about to expire, or closes the connection if the token has expired. The timer
+    /// alone does not prove expiry, because the wall clock may have been set back since the timer was scheduled.
+    func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
+        guard let sessionIndex = context.sessions.index(of: connection),
+            let expiry = context.sessions[sessionIndex].principal.expiry
+        else { return }
+        guard expiry > turn.now.wall else {
+            return turn.emit(.close(connection, code: 1008, reason: "AUTH_EXPIRED: the token has expired"))
+        }
+        if !context.sessions[sessionIndex].wasWarnedOfExpiry { turn.emit(.notify(connection, .tokenExpiring(expiry))) }
+        context.sessions[sessionIndex].wasWarnedOfExpiry = true
+        turn.schedule(.token(connection), at: turn.now.monotonic + (expiry - turn.now.wall))
+    }
+
+    func instruct(
+        _ instruction: UserInstruction, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let (connection, principal) = (
+            context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal
+        )
+        // An instruction can subscribe a user to any topic. The sender must therefore be an admin whose token is not
+        // restricted to certain topics by a `topics` claim.
+        guard context.access.isAdmin(principal), principal.narrowing == nil else {
+            return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
+        }
+        let size = instruction.user.utf8.count + instruction.payload.count
+        guard size <= UserInstruction.byteLimit else {
+            let reason = "the request has \(size) bytes; it may have at most \(UserInstruction.byteLimit)"
+            return turn.refuse(.invalidMessage(reason), connection, reference)
+        }
+        context.sendToAllLoops(.instruction(instruction), &turn)
+        context.sessions[sessionIndex].deferReply()
+        instructions.append(connection, reference, &turn)
+    }
+
+    func distribute(_ instruction: UserInstruction, _ turn: inout Turn) {
+        context.forwardToOtherLoops(.instruction(instruction), &turn)
+        for index in context.sessions.sessions(of: instruction.user, upTo: context.sessions.count(of: instruction.user))
+        where context.sessions[index].dialect == instruction.dialect && context.sessions[index].root == nil {
+            turn.emit(.notify(context.sessions[index].connection, .instruction(instruction.payload)))
+        }
+    }
+
+    /// Handles the result of a `.verify` effect, which checks a client's token.
+    func verified(
+        _ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>,
+        _ turn: inout Turn
+    ) {
+        guard let sessionIndex = context.sessions.index(of: connection) else { return }
+        context.sessions[sessionIndex].completeDeferredReply()
+        switch result {
+        case .failure(let refusal):
+            turn.refuse(refusal, connection, reference)
+            // An unauthenticated client has only one attempt.
+            if context.sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
+        case .success(let principal):
+            let before = context.sessions[sessionIndex].participant
+            guard principal.user == before.user || presence.chargeUserChange(of: before, at: turn.now.monotonic) else {
+                return turn.refuse(.rateLimited, connection, reference)
+            }
+            authenticate(sessionIndex, as: principal, reference, &turn)
+        }
+    }
+
+    /// Handles the result of a `.confirmSending` effect.
+    func sendingConfirmed(_ turn: inout Turn) { instructions.answerOldest(&context.sessions, &turn) }
+
+    /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
+    func adopt(_ branch: ConnectionID, from connection: ConnectionID, _ turn: inout Turn) {
+        guard let parent = context.sessions.index(of: connection), let sessionIndex = context.sessions.index(of: branch)
+        else { return }
+        context.sessions.setPrincipal(context.sessions[parent].principal, of: sessionIndex)
+        context.sessions[sessionIndex].isUnauthenticated = context.sessions[parent].isUnauthenticated
+        checkAccess(sessionIndex, &turn)
+    }
+
+    /// Asks the caller to check a client's token.
+    func verify(_ token: String, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        context.sessions[sessionIndex].deferReply()
+        turn.emit(.verify(context.sessions[sessionIndex].connection, reference, token: token))
+    }
+
+    /// Called when an instruction could not be sent to a node.
+    func instructionLost() { instructions.noteLoss() }
+}

@@ -1,0 +1,82 @@
+import Model
+
+/// Holds replies back until their writes are on disk, or on a majority of the replicas.
+package final class Acknowledger {
+    private let context: ShardContext
+    private var acknowledgements: PendingAcknowledgements
+
+    package init(context: ShardContext) {
+        self.context = context
+        acknowledgements = PendingAcknowledgements(
+            storedThrough: context.topics.deliveredThrough, limit: context.settings.acknowledgementLimit)
+    }
+
+    /// Whether any reply is waiting for a sync to this node's disk.
+    var awaitsStorage: Bool { acknowledgements.awaitsStorage }
+
+    /// Whether any write is waiting for a majority of the replicas.
+    var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
+
+    /// Sends a reply when its acknowledgement level is reached, or at once if it has been reached already.
+    package func awaitDurability(
+        _ level: Acknowledgement, _ sequence: UInt64, _ content: PendingAcknowledgements.Content,
+        _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
+    ) {
+        let entry = acknowledgements.append(content, level, of: sequence, connection, reference, &turn)
+        if let entry { acknowledge(entry, &turn) }
+    }
+
+    private func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
+        switch entry.content {
+        case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
+        case .consumerRecord(let holder): turn.send(.saved(holder.id, nil), to: holder)
+        case .reply(let reply):
+            guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
+            context.sessions[sessionIndex].completeDeferredReply()
+            if case .published(_, _, let level) = reply, entry.reference.wantsReply {
+                context.counters.latencies.noteAcknowledgement(level, since: entry.startTime)
+            }
+            turn.answer(reply, entry.connection, entry.reference)
+        }
+    }
+
+    /// Fails the writes that have waited too long.
+    ///
+    /// - Parameter abandon: cancels the setup of a subscription that waited for such a write.
+    func expire(_ turn: inout Turn, abandon: (SubscribeTask.ID, Refusal, inout Turn) -> Void) {
+        let limit = context.settings.acknowledgementLimit.components.seconds
+        let advice = "within \(limit) s: the outcome is unknown, a retry with the same messageId is safe"
+        let (stored, replicated) = acknowledgements.removeExpired(&turn)
+        for entry in stored { fail(entry, .internal("not stored on this node's disk \(advice)"), &turn, abandon) }
+        for entry in replicated {
+            fail(entry, .notReplicated("not replicated to a majority \(advice)"), &turn, abandon)
+        }
+    }
+
+    private func fail(
+        _ entry: PendingAcknowledgements.Entry, _ refusal: Refusal, _ turn: inout Turn,
+        _ abandon: (SubscribeTask.ID, Refusal, inout Turn) -> Void
+    ) {
+        switch entry.content {
+        case .announcement(let announcement):
+            for task in context.subscriptions.interestFailed(announcement) { abandon(task, refusal, &turn) }
+        case .consumerRecord(let holder):
+            let reason = "the consumer was not replicated to a majority in time: the outcome is unknown, try again"
+            turn.send(.saved(holder.id, .unavailable(reason)), to: holder)
+        case .reply:
+            guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
+            context.sessions[sessionIndex].completeDeferredReply()
+            turn.refuse(refusal, entry.connection, entry.reference)
+        }
+    }
+
+    /// Sends the replies that waited for the records up to `sequence` to be stored.
+    package func stored(through sequence: UInt64, _ turn: inout Turn) {
+        for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
+    }
+
+    /// Sends the replies that waited for the records up to `sequence` to be replicated.
+    package func replicated(through sequence: UInt64, _ turn: inout Turn) {
+        for entry in acknowledgements.replicated(through: sequence) { acknowledge(entry, &turn) }
+    }
+}

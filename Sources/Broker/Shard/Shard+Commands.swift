@@ -1,0 +1,222 @@
+import Model
+
+// Routes clients' commands, the records of the mailbox, and messages from other event loops.
+extension Shard {
+    /// Processes one request.
+    package func execute(
+        _ request: Request, from connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]
+    ) { execute([(connection, request)], at: now, into: &effects) }
+
+    /// Processes requests in order. Consecutive publishes are sequenced together.
+    ///
+    /// - Parameters:
+    ///   - mayStopEarly: whether to stop at a request that must wait. A request waits for undelivered records
+    ///     (``Prerequisite``). A request that changes a topic also waits while any loop is busy with earlier changes.
+    ///   - arrival: the local sequence number of the node's newest record at some time after the requests arrived. Pass
+    ///     it when you submit requests again, so that they need not wait for later records.
+    /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
+    @discardableResult package func execute(
+        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
+        at now: Now, into effects: inout [ShardEffect]
+    ) -> Int {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        context.applyTopicChanges(&turn)
+        var publishes = PublishBatch()
+        var count = 0
+        for (connection, request) in requests {
+            if mayStopEarly, context.ledger.hasTopicChangeBacklog, mayChangeTopic(request.command) { break }
+            guard let sessionIndex = context.sessions.index(of: connection) else {
+                count += 1
+                continue
+            }
+            // The usual request publishes to a known topic while no records wait. It needs no preparation.
+            var known: TopicIndex?
+            if case .publish(let publish) = request.command {
+                if !deliverer.isBehind { known = context.topics.indexWithoutCopying(of: publish.topic) }
+            } else {
+                publisher.sequence(&publishes, &turn)
+            }
+            if known == nil, !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
+                break
+            }
+            count += 1
+            if context.sessions.chargeRequest(of: connection, &turn) { context.counters[.holds] += 1 }
+            if case .publish(let publish) = request.command {
+                if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
+                publisher.stage(publish, to: known, request.reference, sessionIndex, &publishes, &turn)
+            } else {
+                perform(request, sessionIndex, &turn)
+            }
+        }
+        publisher.sequence(&publishes, &turn)
+        return count
+    }
+
+    /// Whether a command may create, change or delete a topic. Some topics are created on first use.
+    private func mayChangeTopic(_ command: Command) -> Bool {
+        switch command {
+        case .createTopic, .changeTopic, .destroyTopic: true
+        case .publish(let publish): context.topics.index(of: publish.topic) == nil
+        case .subscribe(let subscribe):
+            subscribe.filters.compactMap(\.exact).contains { context.topics.index(of: $0) == nil }
+        default: false
+        }
+    }
+
+    private func perform(_ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        let reference = request.reference
+        if let refusal = authorizer.admit(request.command, sessionIndex, at: turn.now) {
+            for _ in 0..<request.command.replyCount { turn.refuse(refusal, connection, reference) }
+            return
+        }
+        switch request.command {
+        case .publish: preconditionFailure("publishes are staged, not performed")
+        case .subscribe(let subscribe): subscriptionHandler.subscribe(subscribe, reference, sessionIndex, &turn)
+        case .unsubscribe(let filters): topicWorker.enqueueUnsubscribe(filters, reference, sessionIndex, &turn)
+        case .createTopic(let create): topicHandler.createTopic(create, reference, sessionIndex, &turn)
+        case .destroyTopic(let name): topicHandler.destroyTopic(name, reference, sessionIndex, &turn)
+        case .changeTopic(let name, let retention, let permission):
+            topicHandler.changeTopic(name, retention, permission, reference, sessionIndex, &turn)
+        case .listTopics(let list): topicHandler.listTopics(list, reference, sessionIndex, &turn)
+        case .describeTopic(let name): topicHandler.describeTopic(name, reference, sessionIndex, &turn)
+        case .topicPermission(let name): topicHandler.topicPermission(name, reference, sessionIndex, &turn)
+        case .history(let read): history.readHistory(read, reference, sessionIndex, &turn)
+        case .numberedHistory(let read): numbering.readNumbered(read, reference, sessionIndex, &turn)
+        case .instruct(let instruction): sessionHandler.instruct(instruction, reference, sessionIndex, &turn)
+        case .census: monitoring.startCensus(reference, sessionIndex, &turn)
+        case .row(let name, let key): history.readRow(name, key, reference, sessionIndex, &turn)
+        case .retained(let filter, let last): retained.readRetained(filter, after: last, reference, sessionIndex, &turn)
+        case .query(let query): queries.startQuery(query, reference, sessionIndex, &turn)
+        case .cancelQuery(let id): queries.cancelQueries(id, reference, sessionIndex, &turn)
+        case .presence(let name): presence.listPresence(name, reference, sessionIndex, &turn)
+        case .setPresence(let name, let state):
+            presence.setState(name, state, reference, context.sessions[sessionIndex].participant, &turn)
+        case .typing(let name, let isTyping, let state):
+            presence.setTyping(name, isTyping, state, reference, sessionIndex, &turn)
+        case .authenticate(let token): sessionHandler.verify(token, reference, sessionIndex, &turn)
+        case .assume(let principal): sessionHandler.authenticate(sessionIndex, as: principal, reference, &turn)
+        case .watchOccupancy(let names):
+            presence.watch(names, for: connection, &turn)
+            turn.answer(.pong, connection, reference)
+        case .request(let ask): requests.request(ask, reference, sessionIndex, &turn)
+        case .reply(let reply): requests.reply(reply, reference, context.sessions[sessionIndex].participant, &turn)
+        case .acknowledge(let number):
+            groupMembers.acknowledge(number, reference, context.sessions[sessionIndex].participant, &turn)
+        case .consumer(let command): consumerHandler.perform(command, reference, sessionIndex, &turn)
+        case .cluster, .figures, .followFigures:
+            monitoring.askForReport(request.command, reference, sessionIndex, &turn)
+        case .trace(let trace): monitoring.startTrace(trace, reference, sessionIndex, &turn)
+        case .ping: turn.answer(.pong, connection, reference)
+        case .close(let code, let reason): turn.emit(.close(connection, code: code, reason: reason))
+        case .refuse(let refusal): turn.refuse(refusal, connection, reference)
+        }
+    }
+
+    /// Delivers the backlog and then `batch`, however long that takes. `batch` must be all that was in the mailbox.
+    package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        deliverer.deliverAll(through: batch, &turn)
+    }
+
+    /// Delivers one step of records, in the order of local sequence numbers. See ``DeliveryBacklog``.
+    ///
+    /// - Parameter count: how many records the shard may take from the mailbox at once.
+    /// - Returns: whether there were any records.
+    @discardableResult package func deliverStep(takingAtMost count: Int, at now: Now, into effects: inout [ShardEffect])
+        -> Bool
+    {
+        let hadBacklog = deliverer.hasBacklog
+        deliverer.fillBacklog(takingAtMost: count)
+        guard deliverer.hasBacklog else { return false }
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        deliverer.deliverStep(&turn)
+        // Records may have arrived since the backlog was filled. The loop gets no further wake-up for them.
+        if hadBacklog { deliverer.fillBacklog(takingAtMost: count) }
+        return true
+    }
+
+    /// Handles a message from another event loop.
+    package func route(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        context.applyTopicChanges(&turn)
+        switch peerMessage {
+        case .request(let request): requests.deliverToResponder(request, &turn)
+        case .reply(let id, let payload, let isLast, let session):
+            requests.replied(id, payload, isLast: isLast, from: session, &turn)
+        case .failed(let id, let reason, let session): requests.failed(id, reason, from: session, &turn)
+        case .unanswered(let id, let reason, let session): requests.unanswered(id, reason, from: session, &turn)
+        case .withdrawn(let id, let connection, let session):
+            requests.withdrawn(id, from: connection, session: session, &turn)
+        case .work(let work): groupMembers.deliverOrHold(.queueGroup(work), &turn)
+        case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &turn)
+        case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &turn)
+        case .ackTimedOut(let id, let connection, let session):
+            groupMembers.ackTimedOut(id, connection, session: session, &turn)
+        case .directory(let message): consumerHandler.route(message, &turn)
+        case .consumer(let message): consumerHandler.route(message, &turn)
+        case .numbering(let message): numbering.route(message, &turn)
+        case .instruction(let instruction): sessionHandler.distribute(instruction, &turn)
+        case .census(let id): monitoring.answerCensus(id, &turn)
+        case .counted(let report): monitoring.censusReported(report, &turn)
+        case .registryProbe(let probe):
+            let progress = probe.answer(from: context.ledger)
+            turn.emit(.peerMessage(.registryProgress(progress), to: probe.id.origin.node, loop: probe.id.loop))
+        case .registryProgress(let progress): context.topics.confirmations.recordAnswer(progress, &turn)
+        case .webhooksDone: break  // The front sends webhooks.
+        case .trace(let order): monitoring.watch(order, &turn)
+        case .traced(let report): monitoring.collectTrace(report, &turn)
+        case .users(let list): monitoring.noteUsers(list)
+        }
+    }
+
+    /// Called when a message to another event loop could not be delivered. Lets the operation that was waiting for the
+    /// message retry or end.
+    package func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        switch peerMessage {
+        case .request(let request): requests.lost(request, &turn)
+        case .consumer(let message): consumerHandler.lost(message, &turn)
+        case .directory: break
+        case .work(let work): groups.declined(work.id, by: work.session, &turn)
+        case .registryProbe(let probe):
+            context.topics.confirmations.lost(probe, lowestWireVersion: context.ledger.lowestWireVersion, &turn)
+        case .webhooksDone, .registryProgress: break
+        case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
+        case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
+        // A node that is too old to read instructions has no clients that follow them.
+        case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
+        case .numbering, .census, .counted: break
+        case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break
+        }
+    }
+
+    /// The local sequence number of the last record that was delivered.
+    package var deliveredThrough: UInt64 { context.topics.deliveredThrough }
+
+    /// Whether anybody on this loop waits for new messages.
+    package var hasReceivers: Bool { deliverer.hasReceivers }
+
+    /// Whether records are waiting for delivery. If so, the loop must call ``deliverStep(takingAtMost:at:into:)``
+    /// without waiting for a wake-up.
+    package var isBehind: Bool { deliverer.isBehind }
+
+    /// Whether the shard has taken records from the mailbox that it has not delivered yet.
+    package var hasBacklog: Bool { deliverer.hasBacklog }
+}
+
+extension Command {
+    /// How many replies the command gets.
+    package var replyCount: Int {
+        switch self {
+        case .subscribe(let subscribe): subscribe.filters.count
+        case .unsubscribe(let filters): filters.count
+        default: 1
+        }
+    }
+}

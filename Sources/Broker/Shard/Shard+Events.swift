@@ -1,0 +1,239 @@
+import Model
+
+// Routes deadlines, and changes to connections and to the cluster.
+extension Shard {
+    /// Opens the session of a connection.
+    ///
+    /// - Parameters:
+    ///   - principal: nil if the client must still authenticate with its first message.
+    ///   - rate: the limit in requests per second; nil for no limit. A limit in the shard's settings overrides it.
+    ///   - dialect: the client's protocol, as shown to operators.
+    package func open(
+        _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int? = nil,
+        speaking dialect: String = "", from address: AddressKey = 0, at now: Now, into effects: inout [ShardEffect]
+    ) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        sessionHandler.open(
+            connection, session: name, principal: principal, rate: rate, speaking: dialect, from: address, &turn)
+    }
+
+    /// Opens an additional session on a connection, called a branch. It has the connection's principal, but its own
+    /// cursors in the topics.
+    ///
+    /// A branch has no rate limit or token expiry of its own. Both are enforced on the connection's main session.
+    package func open(_ branch: ConnectionID, branching connection: ConnectionID) {
+        sessionHandler.open(branch, branching: connection)
+    }
+
+    /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
+    /// Call this after the connection's user has changed.
+    package func adopt(_ branch: ConnectionID, from connection: ConnectionID, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        sessionHandler.adopt(branch, from: connection, &turn)
+    }
+
+    /// Closes the session of a connection. Pending requests get no reply.
+    ///
+    /// - Parameter end: why the session ended. Operators see this when they look up the user. If nil, nothing is
+    ///   recorded.
+    package func closed(_ connection: ConnectionID, because end: SessionEnd? = nil, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        guard let sessionIndex = context.sessions.index(of: connection) else { return }
+        let session = context.sessions[sessionIndex]
+        if let end {
+            if monitoring.isTracing { monitoring.traceEnd(end, sessionIndex, &turn) }
+            context.sessions.noteEnd(end, of: sessionIndex)
+        }
+        monitoring.closed(connection, &turn)
+        turn.cancel(.token(connection))
+        turn.cancel(.firstMessage(connection))
+        turn.cancel(.listing(connection))
+        turn.cancel(.queuedQueries(connection))
+        for id in session.tasks.values.joined().sorted() {
+            context.subscriptions.cancelTask(id, &context.sessions, &turn)
+        }
+        topicWorker.closed(connection)
+        requests.closed(sessionIndex, &turn)
+        groupMembers.closed(session.participant, &turn)
+        if let consumer = consumers[connection] { consumerLifecycle.close(consumer, because: nil, &turn) }
+        queries.closed(connection, &turn)
+        for topic in session.feeds.keys.sorted() { subscriptionLifecycle.unfollow(sessionIndex, topic, &turn) }
+        presence.closed(connection, &turn)
+        for filter in session.subscriptions.keys.sorted() {
+            subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
+        }
+        context.sessions.remove(sessionIndex, &turn)
+    }
+
+    /// Called when the connection's outbound queue exceeds its limit. The session leaves the live stream and reads from
+    /// the log.
+    package func congested(_ connection: ConnectionID, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        catchUp.congested(connection, &turn)
+    }
+
+    /// Called when the connection's outbound queue is below its low watermark. Resumes the work that congestion had
+    /// paused, such as catching up from the log.
+    package func drained(_ connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        guard let sessionIndex = context.sessions.index(of: connection), context.sessions[sessionIndex].isCongested
+        else { return }
+        context.sessions[sessionIndex].isCongested = false
+        requests.drained(connection)
+        if let consumer = consumers[connection] { consumerSender.serve(consumer, &turn) }
+        catchUp.drained(sessionIndex, &turn)
+        topicWorker.resumeTopicWork(of: connection, &turn)
+        queries.drained(connection, &turn)
+        monitoring.drained(connection, &turn)
+    }
+
+    /// Applies a new access policy. If a session may no longer read a topic, it stops receiving the topic's messages
+    /// and is notified.
+    package func setAccess(_ policy: AccessPolicy, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        context.setAccess(policy)
+        consumerHandler.wakeDispatchers(&turn)
+        for sessionIndex in context.sessions.indexes { sessionHandler.checkAccess(sessionIndex, &turn) }
+    }
+
+    /// Called when nodes have started, stopped or become unreachable. Stops routing requests and group messages to
+    /// unreachable nodes, and schedules a reassignment of the queue groups' partitions.
+    package func peersChanged(_ living: LivingPeers, at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        let change = context.updatePeers(living, at: turn.now)
+        numbering.renewReports(&turn)
+        for node in change.lost { turn.schedule(.cutOff(node), at: turn.now.monotonic + context.settings.cutOffLimit) }
+        groups.peersChanged(change, &turn)
+        consumerHandler.peersChanged(&turn)
+        if !change.recovered.isEmpty { consumerHandler.wakeDispatchers(&turn) }
+    }
+
+    /// Handles all deadlines that are due at `now`.
+    package func advance(to now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        for deadline in turn.removeDue() {
+            switch deadline {
+            case .acknowledgements: acknowledger.expire(&turn, abandon: subscriptionLifecycle.abandon)
+            case .cursorNotice(let connection, let topic): feeds.noticeIsDue(connection, topic, &turn)
+            case .token(let connection): sessionHandler.tokenIsDue(connection, &turn)
+            case .interest(let id): interestConfirmed(id, &turn)
+            case .orderReports: numbering.sendOrderReports(&turn)
+            case .orderRenewal: numbering.renewReports(&turn)
+            case .bookmarkLookup(let number): numbering.lookupIsDue(number, &turn)
+            case .census(let number): monitoring.censusIsDue(number, &turn)
+            case .holdEnd(let connection): context.sessions.holdEnds(connection, &turn)
+            case .excessLimit(let connection):
+                if context.sessions.limitExcess(connection, &turn) { context.counters[.excesses] += 1 }
+            case .firstMessage(let connection): sessionHandler.firstMessageIsDue(connection, &turn)
+            case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
+            case .listing(let connection): reads.listingIsDue(connection, &turn)
+            case .queuedQueries(let connection): queries.queuedQueriesAreDue(connection, &turn)
+            case .presenceCount(let name): presence.countIsDue(name, &turn)
+            case .subscriberCount(let name): presence.subscriberCountIsDue(name, &turn)
+            case .paced(let work): resume(work, &turn)
+            case .figures: monitoring.figuresAreDue(&turn)
+            case .expiry(let time): expire(at: time, &turn)
+            case .cutOff(let node): requests.endCutOffRequests(at: node, &turn)
+            case .topicWork: topicWorker.workOnTopics(&turn)
+            case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
+            case .groups: groups.groupsAreDue(&turn)
+            case .groupRecord(let id, let sequence): subscriptionHandler.awaitGroupRecord(id, through: sequence, &turn)
+            case .heldDeliveries: groupMembers.heldDeliveriesAreDue(&turn)
+            case .consumer(let id, let deadline): consumerHandler.consumerIsDue(id, deadline, &turn)
+            case .consumerGroup(let key): consumerHandler.placeDispatcher(of: key, &turn)
+            case .directory(let deadline): consumerHandler.directoryIsDue(deadline, &turn)
+            case .traces: monitoring.renewTraces(&turn)
+            case .traceOrders: monitoring.endExpiredOrders(&turn)
+            case .receipts: monitoring.receiptsAreDue(&turn)
+            }
+        }
+    }
+
+    private func resume(_ work: PacedWork, _ turn: inout Turn) {
+        switch work {
+        case .ordinaryCounts: presence.announceWaitingCounts(ofSystemTopics: false, &turn)
+        case .systemCounts: presence.announceWaitingCounts(ofSystemTopics: true, &turn)
+        case .countNotices: presence.reportWaitingCounts(&turn)
+        case .departures: presence.announceWaitingDepartures(&turn)
+        case .unusedInterests: context.subscriptions.withdrawUnusedInterests(&turn)
+        }
+    }
+
+    /// Called when someone on any node has joined, left, changed their state, or started or stopped typing.
+    package func presenceChanged(_ events: [PresenceEvent], at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        context.applyTopicChanges(&turn)
+        for event in events {
+            switch event.key.scope.kind {
+            case .member: presence.memberChanged(event, &turn)
+            case .subscribers: presence.subscriberCountChanged(event.key.scope.topic, to: event.count, &turn)
+            case .typing: presence.typingChanged(event, &turn)
+            case .responder: requests.responderChanged(event, &turn)
+            case .sharingConsumer: consumerHandler.sharingMemberChanged(event, &turn)
+            case .groupMember: groups.memberChanged(event, &turn)
+            }
+        }
+    }
+
+    /// Handles the timeouts that expire at this time.
+    private func expire(at time: MonotonicTime, _ turn: inout Turn) {
+        for item in turn.removeExpired(at: time) {
+            switch item {
+            case .request(let number): requests.expired(number, &turn)
+            case .requestPause(let number): requests.resumeRequest(number, &turn)
+            case .openRequest(let connection, let number): requests.openExpired(number, of: connection)
+            case .openDelivery(let connection, let number): groupMembers.expired(number, of: connection)
+            case .flight(let number): groups.ackTimeoutExpired(number, &turn)
+            }
+        }
+    }
+
+    /// Starts the queue groups and the consumers: loads their progress from the log.
+    package func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        groups.loadProgress(&turn)
+        consumerHandler.loadDirectory(&turn)
+    }
+
+    /// Prepares a clean stop. Groups whose members acknowledge messages stop handing out messages, and their progress
+    /// is written now.
+    ///
+    /// - Returns: true if no message is in flight. Otherwise, more acknowledgements can still arrive; call this again
+    ///   later to save them.
+    package func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        return groups.pause(&turn)
+    }
+
+    /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.
+    ///
+    /// - Returns: true if the connection has no message left to acknowledge.
+    package func stopGroupDeliveries(to connection: ConnectionID) -> Bool {
+        groupMembers.stopDeliveries(to: connection)
+    }
+
+    /// Resumes dispatching after a shutdown was cancelled.
+    package func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        groups.resume(&turn)
+    }
+
+    /// Tells the other nodes who is connected to this event loop, if that has changed.
+    package func shareUsers(at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        monitoring.shareUsers(&turn)
+    }
+}

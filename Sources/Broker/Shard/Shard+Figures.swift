@@ -1,0 +1,105 @@
+import Model
+
+// Answers questions about the shard's state. Nothing here changes it.
+extension Shard {
+    /// What the shard has done so far.
+    package var counters: ShardCounters { context.counters }
+
+    /// Describes at most `limit` of the groups that this loop dispatches to. If `topic` is set, describes only the
+    /// groups of that topic.
+    package func groupSummaries(of topic: TopicName?, limit: Int, at time: WallTime) -> [GroupSummary] {
+        groups.summaries(of: topic, limit: limit, at: time)
+    }
+
+    /// The summary of a connection and its additional sessions (branches); nil if the connection is closed.
+    package func summary(of connection: ConnectionID, branches: [ConnectionID]) -> SessionSummary? {
+        guard let session = context.sessions.index(of: connection).map({ context.sessions[$0] }) else { return nil }
+        let all = [session] + branches.compactMap { context.sessions.index(of: $0).map { context.sessions[$0] } }
+        let refusals = monitoring.refusedSubscriptions(of: connection)
+        return SessionSummary(all, consumer: consumers[connection], refusals: refusals)
+    }
+
+    /// Returns a connection's user and its number of subscriptions, or nil if the connection is closed. The number
+    /// includes the subscriptions of additional sessions (branches). Callers use this to sort connections without
+    /// building a full summary for each.
+    package func load(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, subscriptions: Int)? {
+        guard let session = context.sessions.index(of: connection).map({ context.sessions[$0] }) else { return nil }
+        let more = branches.reduce(0) {
+            $0 + (context.sessions.index(of: $1).map { context.sessions[$0].subscriptions.count } ?? 0)
+        }
+        let ofConsumer = consumers[connection]?.subscriptions.count ?? 0
+        return (session.principal.user, session.subscriptions.count + ofConsumer + more)
+    }
+
+    /// Returns a connection's user and the approximate memory of its sessions in bytes, or nil if the connection is
+    /// closed. The memory includes the additional sessions (branches), and messages that other connections share.
+    package func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
+        guard let main = context.sessions.index(of: connection) else { return nil }
+        var bytes = 0
+        for id in [connection] + branches {
+            guard let index = context.sessions.index(of: id) else { continue }
+            bytes += context.sessions[index].byteCount + (consumers[id]?.byteCount ?? 0)
+            bytes += queries.byteCount(of: id) + presence.byteCount(of: id) + requests.byteCount(of: id)
+        }
+        return (context.sessions[main].principal.user, bytes)
+    }
+
+    /// Returns nil if the principal may see the node's metrics and connections, and the refusal otherwise.
+    package func refusalOfMonitoring(to principal: Principal) -> Refusal? {
+        context.access.monitoringRefusal(for: principal)
+    }
+
+    /// The roles that are in effect, by name.
+    package var roles: [String: [Grant]] { context.access.roles }
+
+    /// Checks an action against the principal's roles and token only, as if the topic did not exist. Returns nil if the
+    /// action is allowed.
+    package func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
+        context.access.refusal(of: action, on: name, nil, for: principal)
+    }
+
+    /// How many connections of this loop receive a topic's messages.
+    package func subscriberCount(of name: TopicName) -> Int {
+        consumers.subscriberCount(of: name, among: context.topics)
+    }
+
+    /// The number of this loop's connections that receive each topic's messages. Topics without any are left out.
+    package var subscriberCounts: [TopicName: UInt64] {
+        context.topics.followerCounts.merging(
+            consumers.counts(among: context.topics, limit: context.settings.namesPerTurn), uniquingKeysWith: +)
+    }
+
+    /// How many subscriptions are live on this loop.
+    package var subscriptionCount: Int { context.subscriptions.count + consumers.filterCount }
+
+    /// How many of these subscriptions have a wildcard.
+    package var wildcardCount: Int { context.subscriptions.wildcardCount + consumers.wildcardCount }
+
+    /// How many sessions are open, including additional sessions on a connection (branches) and HTTP requests.
+    package var sessionCount: Int { context.sessions.count }
+
+    /// The number of pending requests on a connection.
+    package func pendingCount(of connection: ConnectionID) -> Int {
+        context.sessions.index(of: connection).map { context.sessions[$0].pendingCount } ?? 0
+    }
+
+    /// Whether any reply is waiting for a sync to this node's disk.
+    package var awaitsStorage: Bool { acknowledger.awaitsStorage }
+
+    /// Whether any write is waiting for a majority of the replicas to sync it to disk.
+    package var awaitsReplicas: Bool { acknowledger.awaitsReplicas }
+
+    /// Whether ``sent(at:)`` must be called to complete latency measurements.
+    package var isMeasuring: Bool { context.counters.latencies.isPending }
+
+    /// The memory that the consumer groups on this loop use, in bytes. Groups with an admin as a member are not
+    /// counted.
+    package var consumerGroupBytes: (positions: Int, messages: Int) {
+        let total = consumers.groupMemory.total
+        return (total.positions, total.messages)
+    }
+
+    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
+    /// included. Topics with a count of 0 are left out.
+    package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
+}

@@ -1,0 +1,176 @@
+import Model
+
+/// Delivers the records of the loop's mailbox. Through this protocol, a part can ask for a delivery although the
+/// delivery depends on that part.
+protocol RecordDeliverer: AnyObject {
+    /// Delivers as many waiting records as fit into this step.
+    func deliverPending(_ turn: inout Turn)
+
+    /// Delivers all waiting records, however long that takes.
+    func deliverAll(_ turn: inout Turn)
+}
+
+/// Adds up the presence entries that the parts of a shard have announced.
+protocol AnnouncementCounter: AnyObject {
+    /// The number of all entries, and the number of the entries of `user`.
+    func announcementCounts(of user: String) -> (total: Int, own: Int)
+}
+
+/// What all parts of a shard share: the settings, the ledger, and the tables of sessions, topics and subscriptions.
+///
+/// State that only one part needs belongs in that part, not here.
+package final class ShardContext {
+    let settings: ShardSettings
+    let location: ShardLocation
+    /// Orders the messages that this loop's clients publish, and assigns their offsets. It also holds the loop's
+    /// mailbox, which is the queue of records to deliver.
+    let ledger: any Ledger
+    private(set) var access: AccessPolicy
+    private(set) var peers = Peers()
+
+    package var sessions: Sessions
+    package var topics: Topics
+    var subscriptions: Subscriptions
+    var counters = ShardCounters()
+
+    private unowned var recordDeliverer: (any RecordDeliverer)?
+    private unowned var announcementCounter: (any AnnouncementCounter)?
+
+    package init(
+        settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
+        location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
+        deliveredThrough: UInt64 = 0
+    ) {
+        self.settings = settings
+        self.access = access
+        self.ledger = ledger
+        self.location = location
+        sessions = Sessions(settings: settings)
+        self.topics = Topics(deliveredThrough: deliveredThrough)
+        subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
+        for definition in topics { self.topics.insert(definition, heads: heads[definition.name] ?? Cursor()) }
+    }
+
+    /// Connects the context to the higher layers, once they exist. The context does not keep them alive.
+    func connect(to deliverer: any RecordDeliverer, _ counter: any AnnouncementCounter) {
+        recordDeliverer = deliverer
+        announcementCounter = counter
+    }
+
+    /// Whether a record that creates, changes or deletes a topic is waiting for this loop.
+    var hasUnappliedTopicChange: Bool { ledger.lastTopicChange > topics.deliveredThrough }
+
+    /// Finds a topic by name. If this loop does not know the topic, it first processes the records in its mailbox,
+    /// because one of them may create the topic.
+    func find(_ name: TopicName, _ turn: inout Turn) -> TopicIndex? {
+        if let topic = topics.indexWithoutCopying(of: name) { return topic }
+        deliverPending(&turn)
+        return topics.index(of: name)
+    }
+
+    /// Delivers the records in the loop's mailbox, if one of them changes a topic.
+    ///
+    /// Call this before any decision that depends on permissions. Otherwise a busy loop could use old permissions,
+    /// although another loop has already told a client that a topic is now private.
+    ///
+    /// A change can be too far back in the ``DeliveryBacklog`` for this step. Such a change is newer than the current
+    /// input, because inputs wait for earlier changes (``Prerequisite``, ``WaitingInputs``).
+    func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
+
+    /// Whether this loop has yet to apply a change that affects the permissions of a topic.
+    func isOutdated(_ name: TopicName) -> Bool {
+        guard hasUnappliedTopicChange else { return false }
+        if topics[name]?.definition != ledger.definition(of: name) { return true }
+        // A dead-letter topic has the readers of its original topic.
+        return name.deadLetterSource.map(isOutdated) ?? false
+    }
+
+    /// Returns a refusal if adding `entries` would exceed the connection's limit on cursor entries; nil otherwise.
+    func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
+        let count = sessions[sessionIndex].pendingCursorEntries + entries
+        guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
+        return .invalidMessage(
+            "the \"since\" cursors of this connection name \(count) topics and partitions that this node may not know; "
+                + "the limit is \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
+    }
+
+    /// The session that holds a consumer; nil for a group's dispatcher.
+    func session(of consumer: Consumer) -> SessionIndex? {
+        consumer.client.flatMap { sessions.index(of: $0.connection) }
+    }
+
+    /// The newest deleted generation of a topic; 0 if none is known. A topic gets a new generation each time it is
+    /// created.
+    func deletedGeneration(of name: TopicName) -> UInt32 {
+        topics.index(of: name).map { max(1, topics[$0].definition.generation) - 1 }
+            ?? ledger.deletedGeneration(of: name)
+    }
+
+    /// Whether this loop has delivered all messages of the old partitions that `cursor` marks as completely read.
+    ///
+    /// If this node is new or was offline, it may not have received all of those messages yet. When they arrive, they
+    /// must not be sent to the client, which has already seen them.
+    func holdsCompleteRuns(of cursor: Cursor) -> Bool {
+        cursor.completePartitions.allSatisfy { partition in
+            guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }
+            return partition.origin.epoch <= last && topics.deliveredThrough >= peers.ended.through
+        }
+    }
+
+    /// Returns a refusal if a text field is longer than ``ShardSettings/textBytes``.
+    func checkLength(of field: StaticString, _ text: String?) -> Refusal? {
+        guard let count = text?.utf8.count, count > settings.textBytes else { return nil }
+        return .invalidMessage("\"\(field)\" has \(count) bytes; at most \(settings.textBytes) are allowed")
+    }
+
+    /// Sends a message to loop 0 of every reachable node, including this one. The sender does not know how many event
+    /// loops the other nodes have, so loop 0 must pass the message on with ``forwardToOtherLoops(_:_:)``.
+    func sendToAllLoops(_ message: PeerMessage, _ turn: inout Turn) {
+        for node in [location.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
+    }
+
+    /// On the first event loop, passes a message on to the node's other loops.
+    func forwardToOtherLoops(_ message: PeerMessage, _ turn: inout Turn) {
+        guard location.loop == 0 else { return }
+        for loop in (0..<location.loops).dropFirst() {
+            turn.emit(.peerMessage(message, to: location.origin.node, loop: loop))
+        }
+    }
+
+    /// Records an action in the audit log. Actions of internal users, whose names start with `$`, are not recorded.
+    func record(_ action: AuditedAction, _ sessionIndex: SessionIndex, refusal: Refusal? = nil, _ turn: inout Turn) {
+        var action = action
+        action.refusal = refusal
+        let session = sessions[sessionIndex]
+        guard action.isWorthRecording, session.principal.user.utf8.first != UInt8(ascii: "$") else { return }
+        turn.emit(.record(action, by: session.principal.user, session.connection))
+    }
+
+    /// Refuses a change and records the attempt.
+    func refuse(
+        _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        record(action, sessionIndex, refusal: refusal, &turn)
+        turn.refuse(refusal, sessions[sessionIndex].connection, reference)
+    }
+
+    /// Delivers as many waiting records as fit into this step. This can change any topic, subscription or consumer.
+    func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
+
+    /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
+    func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
+
+    /// Returns the count to check against this loop's limit on presence entries, before `user` adds an entry.
+    ///
+    /// Topic members, responders and group members each have an entry. If `user` has few entries, the result is lower
+    /// than the real count. This lets the user add an entry even if other users have used up the limit.
+    func announcedCount(for user: String) -> Int {
+        guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
+        return max(0, total - reserve(beyond: settings.presences, forUserWith: own))
+    }
+
+    package func setAccess(_ policy: AccessPolicy) { access = policy }
+
+    func updatePeers(_ living: LivingPeers, at now: Now) -> Peers.Change { peers.update(living, at: now) }
+}

@@ -1,0 +1,364 @@
+import Model
+
+/// Starts, moves and stops feeds, and sends single messages and cursor notices through them.
+///
+/// A feed (``TopicFeed``) is the way in which one session receives the messages of one topic.
+final class Feeds {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+
+    init(context: ShardContext, authorizer: Authorizer) {
+        self.context = context
+        self.authorizer = authorizer
+    }
+
+    /// A session's catch-up state in a topic; nil if the session is not reading the topic from the log.
+    func reader(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> TopicFeed.Reading? {
+        context.sessions[ifOpen: sessionIndex]?.feeds[topic]?.reading
+    }
+
+    /// Starts to deliver a topic's messages to a session.
+    func startFeed(_ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        context.sessions[sessionIndex].feeds[topic] = feed
+        context.topics.addFollower(sessionIndex, of: topic)
+        enter(feed.stage, sessionIndex, topic, &turn)
+    }
+
+    /// Changes how a session receives a topic's messages: from the log, or from the live stream.
+    func move(_ sessionIndex: SessionIndex, _ topic: TopicIndex, to stage: TopicFeed.Stage, _ turn: inout Turn) {
+        guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
+        exit(feed.stage, sessionIndex, topic, &turn)
+        context.sessions[sessionIndex].feeds[topic]!.stage = stage
+        enter(stage, sessionIndex, topic, &turn)
+    }
+
+    /// Switches a session to live delivery of a topic's messages.
+    ///
+    /// Normally, the session joins the topic's list of receivers, which all get every message. The shard instead checks
+    /// each message separately for this session if any of these is true:
+    /// - The session filters the topic's messages.
+    /// - Some of the topic's messages are visible only to certain readers.
+    /// - The client has already seen messages that this loop has not delivered yet.
+    func goLive(_ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn) {
+        guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
+        let isCaughtUp =
+            context.topics.deliveredThrough >= after && context.topics[topic].covers(seen)
+            && context.holdsCompleteRuns(of: seen)
+        if feed.selectors == nil, isCaughtUp, !context.topics[topic].isRestricted {
+            sendCursorNotice(sessionIndex, topic, &turn)
+            move(sessionIndex, topic, to: .listed, &turn)
+        } else if case .selective = feed.stage {
+            context.sessions[sessionIndex].feeds[topic]!.stage = .selective(seen: seen, after: after)
+        } else {
+            move(sessionIndex, topic, to: .selective(seen: seen, after: after), &turn)
+        }
+    }
+
+    private func enter(_ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn)
+    {
+        let connection = context.sessions[sessionIndex].connection
+        switch stage {
+        case .listed: turn.emit(.join(context.topics.addToList(of: topic), connection))
+        case .selective: context.topics[topic].selective.append(connection)
+        case .reading: context.topics.addReader(of: topic)
+        }
+    }
+
+    private func exit(_ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        switch stage {
+        case .listed:
+            let (list, isDropped) = context.topics.removeFromList(of: topic)
+            turn.emit(.leave(list, connection))
+            if isDropped { turn.emit(.dropList(list)) }
+        case .selective: context.topics[topic].selective.remove(connection)
+        case .reading: context.topics.removeReader(of: topic)
+        }
+    }
+
+    /// Returns a cursor in the form in which it is sent to the client.
+    ///
+    /// If the client has read everything that a node wrote before that node last stopped, the cursor gets a summary
+    /// entry. This one entry marks all of the node's old partitions as completely read.
+    ///
+    /// Older clients do not understand summary entries, so by default the cursor also lists each old partition. The
+    /// list is left out only if the client's own `since` cursor used a summary entry instead of such a list.
+    func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
+        var startCursor = startCursor
+        let state = context.topics[topic]
+        // In a memory topic, never mark old partitions as completely read, because different nodes may have received
+        // different messages.
+        if state.definition.durability == .disk, context.topics.deliveredThrough >= context.peers.ended.through {
+            complete(&startCursor, state)
+        }
+        guard case .cursor(let since) = task.start(of: state.name), !since.completePartitions.isEmpty,
+            !since.isRedundant
+        else { return startCursor }
+        return startCursor.reduced
+    }
+
+    private func complete(_ startCursor: inout Cursor, _ state: TopicState) {
+        var isWhole: [NodeID: Bool] = [:]
+        for (partition, offset) in state.heads.offsets where partition.generation == state.definition.generation {
+            let node = partition.origin.node
+            guard let last = context.peers.ended.complete[node], partition.origin.epoch <= last else { continue }
+            isWhole[node] = isWhole[node] ?? true && startCursor[partition] >= offset
+        }
+        for (node, isWhole) in isWhole where isWhole {
+            let last = Origin(node: node, epoch: context.peers.ended.complete[node]!)
+            startCursor.complete(through: Partition(origin: last, generation: state.definition.generation))
+        }
+    }
+
+    /// Updates a session's catch-up state for a topic.
+    func edit(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ change: (inout TopicFeed.Reading) -> Void) {
+        context.sessions[sessionIndex].feeds[topic]?.edit(change)
+    }
+
+    /// Takes a session off the topic's list of live receivers, because that session must not get the next message.
+    /// Everyone on the list gets every message. The session rejoins the list at the end of the batch.
+    func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
+        for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
+            guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
+            sendListCursor(topic, &turn)
+            move(sessionIndex, topic, to: .selective(seen: context.topics[topic].heads, after: 0), &turn)
+        }
+    }
+
+    /// Delivers a message to one subscriber. The message is skipped in these cases:
+    /// - It is hidden from all subscribers, for example because it is a duplicate.
+    /// - The subscriber may not read it.
+    /// - It does not match the subscriber's filters.
+    func deliverIfSelected(
+        _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
+        _ turn: inout Turn
+    ) {
+        let isExcluded = !item.isSnapshot && selected.message.excludedSession == context.sessions[sessionIndex].name
+        let sight =
+            item.isSilent || isExcluded
+            ? .hidden : authorizer.visibility(of: item, selected.message, sessionIndex, &selected.reportReaders)
+        var item = item
+        var isShown = false
+        switch sight {
+        case .hidden: break
+        case .shown:
+            isShown =
+                selected.passes(context.sessions[sessionIndex].feeds[topic]!.selectors)
+                && !(item.isSnapshot && selected.message.isRowEnd)
+        case .ended:
+            // No delete event is needed during a snapshot, because the subscriber has not received this row.
+            guard !item.isSnapshot else { break }
+            item = Authorizer.ending(item, selected.message)
+            var end = SelectedMessage(item.record.message!)
+            isShown = end.passes(context.sessions[sessionIndex].feeds[topic]!.selectors)
+        }
+        guard isShown else {
+            let partition = item.record.partition(of: selected.message)
+            return skip(partition, selected.message.offset, sessionIndex, topic, &turn)
+        }
+        sendCursorNotice(sessionIndex, topic, &turn)
+        context.counters[.delivered] += 1
+        turn.emit(.notify(context.sessions[sessionIndex].connection, .event(item)))
+    }
+
+    /// Skips a message that a subscriber must not see. Schedules a cursor notice, so that the client learns its new
+    /// cursor promptly.
+    func skip(
+        _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    ) {
+        context.sessions[sessionIndex].feeds[topic]!.unseen.advance(partition, to: offset)
+        guard !context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled else { return }
+        context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
+        let connection = context.sessions[sessionIndex].connection
+        turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
+    }
+
+    /// Sends a subscriber its new cursor after messages were skipped for it.
+    func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let unseen = context.sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
+            let name = context.topics[ifKnown: topic]?.name
+        else { return }
+        context.sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
+        turn.emit(.notify(context.sessions[sessionIndex].connection, .cursor(name, unseen)))
+    }
+
+    /// Called when it is time to tell a subscriber its new cursor, after messages were skipped for it.
+    func noticeIsDue(_ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let sessionIndex = context.sessions.index(of: connection),
+            context.sessions[sessionIndex].feeds[topic] != nil
+        else { return }
+        context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
+        if context.sessions[sessionIndex].isCongested,
+            !context.sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty
+        {
+            // The connection is congested, so try again later. If a page of messages is sent before then, the notice
+            // goes out with that page.
+            context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
+            turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
+            return
+        }
+        sendCursorNotice(sessionIndex, topic, &turn)
+    }
+
+    /// Handles offsets that are missing from a topic's live stream, normally by reporting a gap. For a table, no gap is
+    /// reported. There, the missing offsets belong to old row versions that were replaced before they reached this
+    /// node.
+    func skipMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
+        if context.topics[topic].list != nil { context.topics[topic].silent.advance(gap.partition, to: gap.to) }
+        for connection in context.topics[topic].selective {
+            guard let sessionIndex = context.sessions.index(of: connection),
+                case .selective(let seen, _) = context.sessions[sessionIndex].feeds[topic]?.stage,
+                gap.to > seen[gap.partition]
+            else { continue }
+            skip(gap.partition, gap.to, sessionIndex, topic, &turn)
+        }
+    }
+
+    /// The reason to report when offsets are missing from a topic's live messages. Returns nil for a table: there, the
+    /// missing offsets are only old row versions, which need no report.
+    func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
+        context.topics[topic].definition.kind == .table ? nil : jumpReason(topic)
+    }
+
+    /// Reports a gap to all live subscribers.
+    private func reportLiveGap(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+        let name = context.topics[topic].name
+        if let list = context.topics[topic].list {
+            sendListCursor(topic, &turn)
+            context.counters[.gaps] += 1
+            turn.emit(.fanOutGap(list, name, gap))
+        }
+        for connection in context.topics[topic].selective {
+            guard let sessionIndex = context.sessions.index(of: connection),
+                case .selective(let seen, _) = context.sessions[sessionIndex].feeds[topic]?.stage,
+                gap.to > seen[gap.partition]
+            else { continue }
+            let from = max(gap.from, seen[gap.partition] + 1)
+            sendCursorNotice(sessionIndex, topic, &turn)
+            context.counters[.gaps] += 1
+            let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
+            turn.emit(.notify(connection, .gap(name, rest)))
+        }
+    }
+
+    /// Returns why offsets are missing from the live stream. For a memory topic, the reason is `overrun`: the ring
+    /// buffer was overwritten. For other topics, it is `lost`: no node has the messages.
+    func jumpReason(_ topic: TopicIndex) -> Gap.Reason {
+        context.topics[topic].definition.durability == .memory ? .overrun : .lost
+    }
+
+    /// Sends a cursor notice to the topic's live receivers. The notice moves their cursors past messages that were not
+    /// delivered, such as duplicates.
+    func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
+        guard context.topics[topic].hasSilent else { return }
+        let silent = context.topics[topic].silent
+        context.topics[topic].silent = Cursor()
+        guard let list = context.topics[topic].list else { return }
+        turn.emit(.fanOutCursor(list, context.topics[topic].name, silent))
+    }
+
+    /// Marks a table as having rows that only some users may read. From now on, each message is checked separately for
+    /// each subscriber, and no longer broadcast to all of them.
+    func restrict(_ topic: TopicIndex, _ turn: inout Turn) {
+        guard !context.topics[topic].isRestricted else { return }
+        context.topics[topic].isRestricted = true
+        sendListCursor(topic, &turn)
+        let heads = context.topics[topic].heads
+        for sessionIndex in context.topics[topic].followerSessions {
+            guard case .listed = context.sessions[ifOpen: sessionIndex]?.feeds[topic]?.stage else { continue }
+            move(sessionIndex, topic, to: .selective(seen: heads, after: 0), &turn)
+        }
+    }
+
+    /// A session's cursor in a topic. It points just before the next message that the session will receive.
+    func currentCursor(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
+        guard let feed = context.sessions[sessionIndex].feeds[topic] else { return context.topics[topic].heads }
+        switch feed.stage {
+        case .listed: return context.topics[topic].heads
+        case .reading(let reading): return reading.cursor
+        case .selective(var seen, _):
+            for (partition, offset) in context.topics[topic].heads.offsets { seen.advance(partition, to: offset) }
+            return seen
+        }
+    }
+
+    /// Makes a session read a topic from the log, beginning at the subscription's start position. A session that
+    /// already follows the topic is moved to that position.
+    ///
+    /// - Parameter isHeld: whether to hold back the messages until the reply to the subscribe request has been sent.
+    func followTopic(
+        from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
+        isHeld: Bool = false, _ turn: inout Turn
+    ) {
+        let selectors = selectors(sessionIndex, context.topics[topic].name)
+        let isSnapshot = task.isSnapshot(context.topics[topic].definition)
+        let reading = TopicFeed.Stage.reading(
+            TopicFeed.Reading(
+                cursor: page.cursorBeforeGaps, after: 0,
+                snapshotThrough: isSnapshot ? context.topics.deliveredThrough : 0, isHeld: isHeld))
+        if context.sessions[sessionIndex].feeds[topic] == nil {
+            startFeed(TopicFeed(selectors: selectors, stage: reading), sessionIndex, topic, &turn)
+        } else {
+            context.sessions[sessionIndex].feeds[topic]!.selectors = selectors
+            context.sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
+            move(sessionIndex, topic, to: reading, &turn)
+        }
+    }
+
+    /// Starts to deliver a topic's messages to a session, beginning after `cursor`. The session receives everything
+    /// that this loop delivers from now on.
+    ///
+    /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
+    func follow(
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, wildcards: [TopicFilter]? = nil,
+        _ turn: inout Turn
+    ) {
+        let selectors = selectors(sessionIndex, context.topics[topic].name, wildcards: wildcards)
+        let stage: TopicFeed.Stage
+        if context.sessions[sessionIndex].isCongested {
+            stage = .reading(TopicFeed.Reading(cursor: cursor, after: context.topics.deliveredThrough))
+        } else if selectors == nil, !context.topics[topic].isRestricted {
+            stage = .listed
+        } else {
+            stage = .selective(seen: cursor, after: context.topics.deliveredThrough)
+        }
+        startFeed(TopicFeed(selectors: selectors, stage: stage), sessionIndex, topic, &turn)
+    }
+
+    /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an
+    /// empty array means none.
+    ///
+    /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
+    func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName, wildcards: [TopicFilter]? = nil) -> [Selector]? {
+        let named = context.sessions[sessionIndex].subscriptions[TopicFilter(topic)]?.selector
+        if named?.isUnconditional == true { return nil }
+        var selectors = named.map { [$0] } ?? []
+        let filters = wildcards ?? context.sessions[sessionIndex].wildcards.matching(topic)
+        for filter in filters {
+            guard let selector = context.sessions[sessionIndex].subscriptions[filter]?.selector else { continue }
+            if selector.isUnconditional { return nil }
+            selectors.append(selector)
+        }
+        // Equal selectors need to be checked only once.
+        return selectors.count > 1 ? Array(Set(selectors)) : selectors
+    }
+
+    /// Makes a session follow a topic from its current end. The messages are held back until the reply to the
+    /// subscription has been sent.
+    func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        let reading = TopicFeed.Reading(
+            cursor: context.topics[topic].heads, after: context.topics.deliveredThrough, isHeld: true)
+        let feed = TopicFeed(selectors: selectors(sessionIndex, context.topics[topic].name), stage: .reading(reading))
+        startFeed(feed, sessionIndex, topic, &turn)
+    }
+
+    /// Removes a feed. Returns false if the session has no feed for the topic.
+    func stop(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
+        guard let feed = context.sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return false }
+        context.topics.removeFollower(sessionIndex, of: topic)
+        if feed.isNoticeScheduled { turn.cancel(.cursorNotice(context.sessions[sessionIndex].connection, topic)) }
+        exit(feed.stage, sessionIndex, topic, &turn)
+        return true
+    }
+}

@@ -1,0 +1,259 @@
+import Model
+
+/// Checks subscribe requests, and takes them through their setup.
+///
+/// A subscription becomes live in up to three steps:
+/// - For memory topics, the other nodes confirm that they forward the messages.
+/// - If the client asked for earlier messages, the log finds the start cursor (``TopicWorker``).
+/// - The shard sends the reply, reports any gaps and starts delivery (``SubscriptionLifecycle``).
+final class SubscriptionHandler {
+    private let context: ShardContext
+    private let topicWork: TopicWork
+    private let authorizer: Authorizer
+    private let acknowledger: Acknowledger
+    private let monitoring: MonitoringHandler
+    private let presence: PresenceHandler
+    private let requests: RequestHandler
+    private let topicHandler: TopicHandler
+    private let groupMembers: GroupMemberHandler
+    private let groups: QueueGroupHandler
+    private let subscriptionLifecycle: SubscriptionLifecycle
+    private let deliverer: Deliverer
+    private let topicWorker: TopicWorker
+
+    init(
+        context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, acknowledger: Acknowledger,
+        monitoring: MonitoringHandler, presence: PresenceHandler, requests: RequestHandler, topicHandler: TopicHandler,
+        groupMembers: GroupMemberHandler, groups: QueueGroupHandler, subscriptionLifecycle: SubscriptionLifecycle,
+        deliverer: Deliverer, topicWorker: TopicWorker
+    ) {
+        self.context = context
+        self.topicWork = topicWork
+        self.authorizer = authorizer
+        self.acknowledger = acknowledger
+        self.monitoring = monitoring
+        self.presence = presence
+        self.requests = requests
+        self.topicHandler = topicHandler
+        self.groupMembers = groupMembers
+        self.groups = groups
+        self.subscriptionLifecycle = subscriptionLifecycle
+        self.deliverer = deliverer
+        self.topicWorker = topicWorker
+    }
+
+    func subscribe(
+        _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        // A command can have thousands of topic filters. To save memory, build its message filter (the selector) only
+        // once, and share it.
+        let selector = Result { () throws(Refusal) -> Selector in
+            command.group == nil ? try Selector(command.conditions, limit: context.settings.selectorBytes) : .nothing
+        }
+        let allEntries = command.since?.cursors?.entryCount ?? 0
+        for filter in command.filters {
+            let since = filter.exact.map { command.since?.narrowed(to: $0) } ?? command.since
+            let entries = filter.exact == nil ? allEntries : since?.excessEntryCount(in: filter) ?? 0
+            subscribe(filter, selector, since: since, entries: entries, command, reference, sessionIndex, &turn)
+        }
+    }
+
+    /// Starts a subscription to one topic filter.
+    ///
+    /// - Parameter entries: how much the client's `since` cursors count towards the session's limit on cursor entries
+    ///   during the setup.
+    private func subscribe(
+        _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
+        _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
+        let channel = filter.exact == nil ? ChannelOptions() : command.channel
+        // Replace any grant (extra rights on the topic) that an earlier subscription has left. Its unsubscribe may
+        // still be queued. If the new subscription inherited that grant, it would keep running after the grant expires,
+        // because the protocol adapter (dialect) no longer tracks the grant.
+        if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
+            context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
+        }
+        let selector: Selector
+        do throws(Refusal) {
+            let consumes = command.group != nil || command.responds
+            try mayFollow(filter, toDo: consumes ? .consume : .read, channel, sessionIndex, &turn)
+            if let refusal = identityRefusal(channel.identity) { throw refusal }
+            selector = try wanted.get()
+            if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }
+            if command.presence != .none {
+                let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
+                if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announced) {
+                    throw refusal
+                }
+            }
+            if command.group != nil, let refusal = groups.groupRefusal(filter, command, sessionIndex) { throw refusal }
+            if command.responds, let refusal = requests.respondRefusal(filter, sessionIndex) { throw refusal }
+            if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
+            if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
+        } catch {
+            monitoring.noteRefusal(of: filter, error, context.sessions[sessionIndex], &turn)
+            subscriptionLifecycle.dropUnusedGrant(for: filter, sessionIndex)
+            return turn.refuse(error, connection, reference)
+        }
+        let needsInterest = mayBeInMemory(filter)
+        var task = SubscribeTask(
+            connection: connection, reference: reference, filter: filter, selector: selector, since: since,
+            entryCount: entries, snapshot: command.snapshot, presence: command.presence, responds: command.responds,
+            group: command.group, holdsInterest: needsInterest, channel: channel,
+            isAnnounced: !command.responds && command.group == nil)
+        let id = turn.nextNumber()
+        if needsInterest { task.interest = context.subscriptions.holdInterest(in: filter, &turn) }
+        if activateAtOnce(task, sessionIndex, &turn) { return }
+        context.sessions[sessionIndex].deferReply()
+        context.subscriptions.insertTask(task, as: id, of: sessionIndex, &context.sessions)
+        if task.interest == nil { continueSubscribing(id, &turn) }
+    }
+
+    private func mayFollow(
+        _ filter: TopicFilter, toDo action: AccessAction, _ channel: ChannelOptions, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) throws(Refusal) {
+        guard let name = filter.exact else {
+            if let refusal = context.access.wildcardRefusal(filter, for: context.sessions[sessionIndex].principal) {
+                throw refusal
+            }
+            return
+        }
+        if channel.waitsForTopic, action == .read, context.find(name, &turn) == nil {
+            let principal = context.sessions[sessionIndex].principal
+            let expected = authorizer.expectedDefinition(of: name, for: principal)
+            if let refusal = context.access.refusal(of: .read, on: name, expected, for: principal) { throw refusal }
+            return
+        }
+        let topic = try topicHandler.findOrCreate(
+            name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
+        guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
+        // The error must not reveal that the topic exists, so it must match the error for a missing topic. That error
+        // says that `action` is forbidden. Report `action` here too, even though it was the read check that failed.
+        throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
+    }
+
+    /// Returns the reason why a connection cannot store another selector; nil if it can.
+    private func selectorRefusal(_ selector: Selector, _ sessionIndex: SessionIndex) -> Refusal? {
+        let store = context.sessions[context.sessions.root(of: sessionIndex)].selectors
+        let (cost, limit) = (store.cost(of: selector), context.settings.selectorBytesPerConnection)
+        guard cost > 0, store.size + cost > limit else { return nil }
+        return .invalidMessage(
+            "the filters of this connection's subscriptions would take \(store.size + cost) bytes; together they may "
+                + "take at most \(limit): unsubscribe from something first")
+    }
+
+    private func mayBeInMemory(_ filter: TopicFilter) -> Bool {
+        guard let name = filter.exact else { return true }
+        return context.topics[name]?.definition.durability != .disk
+    }
+
+    /// Runs the next setup step of a subscription that is not waiting for a confirmation.
+    private func continueSubscribing(_ id: SubscribeTask.ID, _ turn: inout Turn) {
+        guard let task = context.subscriptions[task: id], let sessionIndex = context.sessions.index(of: task.connection)
+        else { return }
+        if task.group?.acknowledges == true, !task.isGroupRecorded { return recordGroup(id, sessionIndex, &turn) }
+        if !task.isAnnounced { return announce(id, sessionIndex, &turn) }
+        topicWorker.runOrEnqueue(.start(id), sessionIndex, &turn)
+    }
+
+    /// Announces a responder or a group member to all nodes before its subscription is live. Any request or message
+    /// sent after the subscribe reply can then reach the subscriber.
+    private func announce(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard let task = context.subscriptions[task: id], let name = task.filter.exact else {
+            preconditionFailure("only a topic has responders and groups")
+        }
+        let participant = context.sessions[sessionIndex].participant
+        // The topic may have been deleted or changed while the subscription waited.
+        if task.responds, subscriptionLifecycle.mayRespond(sessionIndex, in: name),
+            let generation = context.topics[name]?.definition.generation
+        {
+            requests.registerResponder(name, generation: generation, participant, &turn)
+        }
+        if let group = task.group, subscriptionLifecycle.mayJoinGroup(sessionIndex, in: name) {
+            groupMembers.join(GroupKey(name, group), ackTimeout: group.timeout, participant, &turn)
+        }
+        context.subscriptions.awaitAnnouncements(of: id, &turn)
+    }
+
+    /// Activates a subscription immediately if it has nothing to wait for, which is the usual case. This avoids storing
+    /// the subscription's task.
+    ///
+    /// - Returns: false if the subscription must go through the normal setup. That includes a subscription that must be
+    ///   refused, because only the normal setup sends refusals.
+    private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        // A subscription with a grant (extra rights on the topic) must use the normal setup, or it could lose the
+        // grant. The call to `deliverThroughHeads` below can end an earlier subscription to the same topic. That
+        // removes the topic's grant unless a stored task still needs it, and only the normal setup stores the task.
+        guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
+            !topicWork.isBusy(with: task.connection)
+        else { return false }
+        deliverer.deliverThroughHeads(of: [name], &turn)
+        guard let topic = context.topics.index(of: name),
+            subscriptionLifecycle.activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) == nil
+        else { return false }
+        subscriptionLifecycle.activate(task, in: topic, sessionIndex, &turn)
+        return true
+    }
+
+    /// Makes sure that a group is stored durably, as a ``GroupRecord``, before a member joins. Only groups whose
+    /// members acknowledge messages are stored. A new group's record contains its start position and must reach a
+    /// majority of the replicas. From then on, the group loses no messages.
+    private func recordGroup(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group else {
+            return
+        }
+        context.subscriptions[task: id]!.isGroupRecorded = true
+        deliverer.deliverThroughHeads(of: [name], &turn)
+        guard context.subscriptions[task: id] != nil else { return }
+        guard let topic = context.topics.index(of: name) else {
+            return subscriptionLifecycle.abandon(id, .topicUnknown(name), &turn)
+        }
+        if let refusal = authorizer.memberRefusal(sessionIndex, topic, acknowledges: true) {
+            return subscriptionLifecycle.abandon(id, refusal, &turn)
+        }
+        let generation = context.topics[topic].definition.generation
+        context.subscriptions[task: id]!.groupGeneration = generation
+        let key = GroupKey(topic: name, name: options.name, acknowledges: true)
+        if let refusal = groups.writeRecord(of: key, in: topic, sessionIndex, &turn) {
+            return subscriptionLifecycle.abandon(id, refusal, &turn)
+        }
+        awaitGroupRecord(id, through: context.sessions[sessionIndex].lastWrite, &turn)
+    }
+
+    /// Lets a joining member wait until its group's record is durable. First waits until this loop has delivered the
+    /// records up to `sequence`, because the group is known only from its record.
+    func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
+        guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
+            let generation = task.groupGeneration
+        else { return }
+        if deliverer.isBehind, context.topics.deliveredThrough < sequence {
+            return turn.schedule(.groupRecord(id, sequence: sequence), at: turn.now.monotonic + .milliseconds(2))
+        }
+        guard let known = groups.group(GroupKey(name, options), generation: generation) else {
+            return subscriptionLifecycle.abandon(id, .groupLimit(nil, own: 0, all: groups.knownCount), &turn)
+        }
+        let announcement = context.subscriptions.awaitRecord(for: id, &turn)
+        acknowledger.awaitDurability(
+            known.isOwn ? .replicated : .stored, known.sequence, .announcement(announcement), task.connection,
+            task.reference, &turn)
+    }
+
+    /// Returns the reason why a member cannot have this identity; nil if it can.
+    private func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
+        guard let identity else { return nil }
+        guard identity.state.count > context.settings.presenceStateBytes else {
+            return context.checkLength(of: "user", identity.user)
+        }
+        return .invalidMessage(
+            "the member's info has \(identity.state.count) bytes; "
+                + "it may have at most \(context.settings.presenceStateBytes)")
+    }
+
+    /// Continues the setup of a subscription if it was waiting for this confirmation.
+    func endWait(of task: SubscribeTask.ID, for id: InterestID, _ turn: inout Turn) {
+        if context.subscriptions.endWait(of: task, for: id) { continueSubscribing(task, &turn) }
+    }
+}

@@ -1,0 +1,408 @@
+import Model
+
+/// Makes subscriptions live and ends them, together with their feeds, presence entries and group memberships.
+final class SubscriptionLifecycle {
+    private let context: ShardContext
+    private let topicWork: TopicWork
+    private let authorizer: Authorizer
+    private let monitoring: MonitoringHandler
+    private let feeds: Feeds
+    private let catchUp: CatchUp
+    private let presence: PresenceHandler
+    private let requests: RequestHandler
+    private let groupMembers: GroupMemberHandler
+
+    init(
+        context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, monitoring: MonitoringHandler,
+        feeds: Feeds, catchUp: CatchUp, presence: PresenceHandler, requests: RequestHandler,
+        groupMembers: GroupMemberHandler
+    ) {
+        self.context = context
+        self.topicWork = topicWork
+        self.authorizer = authorizer
+        self.monitoring = monitoring
+        self.feeds = feeds
+        self.catchUp = catchUp
+        self.presence = presence
+        self.requests = requests
+        self.groupMembers = groupMembers
+    }
+
+    /// Makes a subscription to one topic live. The client receives first the reply, then the gaps, then the messages.
+    func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
+        guard let task = context.subscriptions[task: id],
+            let sessionIndex = context.sessions.index(of: task.connection), let name = task.filter.exact
+        else { return }
+        guard let topic = context.topics.index(of: name) else {
+            guard task.waitsForTopic else { return abandon(id, .topicUnknown(name), &turn) }
+            return activateWaiting(id, task, name, sessionIndex, &turn)
+        }
+        if let refusal = activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) {
+            return abandon(id, refusal, &turn)
+        }
+        context.subscriptions.removeTask(id, &context.sessions, &turn)
+        context.sessions[sessionIndex].completeDeferredReply()
+        activate(task, in: topic, sessionIndex, &turn)
+    }
+
+    func activate(_ task: SubscribeTask, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let name = context.topics[topic].name
+        let before = register(task, sessionIndex, &turn)
+        // The topic may have become a memory topic since the client subscribed.
+        holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
+        let page = page(of: task, topic)
+        let missed = page?.missed ?? 0
+        let start = page?.cursorBeforeGaps ?? feeds.currentCursor(sessionIndex, topic)
+        let reply = Reply.subscribed(
+            task.filter, cursors: [(name, feeds.summary(of: start, topic, for: task))], recovered: missed == 0,
+            missed: missed)
+        turn.answer(reply, task.connection, task.reference)
+        let generation = context.topics[topic].definition.generation
+        presence.subscribed(
+            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant,
+            generation: generation, channel: task.channel, &turn)
+        if task.responds {
+            requests.activateResponder(name, generation: generation, context.sessions[sessionIndex].participant, &turn)
+        } else {
+            requests.unregisterResponder(name, context.sessions[sessionIndex].participant, &turn)
+        }
+        groupMembers.updateMembership(name, task.group, sessionIndex, &turn)
+        if let page {
+            feeds.followTopic(from: page, task, sessionIndex, topic, &turn)
+            catchUp.continueReading(from: page, sessionIndex, topic, &turn)
+        } else if context.sessions[sessionIndex].feeds[topic] != nil {
+            refresh(sessionIndex, topic, &turn)
+        } else {
+            feeds.follow(sessionIndex, topic, from: context.topics[topic].heads, &turn)
+        }
+    }
+
+    /// Where a subscription starts in a topic, as a cursor and any gaps; nil if the subscription wants only new
+    /// messages.
+    func page(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
+        let definition = context.topics[topic].definition
+        guard let start = task.start(of: definition) else { return nil }
+        if let page = task.resolvedPage(of: definition) { return page }
+        // The topic did not exist yet when the setup asked the log for start positions, so there is no result for it.
+        guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
+        return TopicPage(cursor: cursor)
+    }
+
+    func activationRefusal(
+        _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex, at now: MonotonicTime
+    ) -> Refusal? {
+        if let refusal = authorizer.readRefusal(sessionIndex, topic) { return refusal }
+        // The topic may have been changed or replaced while the subscription waited.
+        if let group = task.group,
+            let refusal = authorizer.memberRefusal(sessionIndex, topic, acknowledges: group.acknowledges)
+        {
+            return refusal
+        }
+        if let generation = task.groupGeneration, generation != context.topics[topic].definition.generation {
+            return .topicUnknown(context.topics[topic].name)
+        }
+        if task.responds, let refusal = authorizer.answerRefusal(sessionIndex, topic) { return refusal }
+        return limitRefusal(task, sessionIndex) ?? presence.joinRefusal(task, sessionIndex, at: now)
+    }
+
+    /// Returns the reason why a connection cannot have another subscription; nil if it can.
+    func limitRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
+        if task.filter.exact == nil {
+            let (user, quotas) = (context.sessions[sessionIndex].principal.user, context.subscriptions.quotas)
+            if let refusal = context.sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
+                return refusal
+            }
+        }
+        let address = context.sessions[sessionIndex].address
+        if let refusal = presence.refusal(of: task.channel.occupancy, for: task.filter, from: address) {
+            return refusal
+        }
+        let limit = context.settings.subscriptionsPerConnection
+        let current = context.sessions[sessionIndex].subscriptions
+        return current[task.filter] == nil && current.count >= limit ? .subscriptionLimit(limit) : nil
+    }
+
+    /// Registers a subscription. Returns the presence options of the subscription that it replaces.
+    func register(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Command.PresenceOptions {
+        let old = context.sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
+        presence.changeOccupancy(
+            task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,
+            to: task.channel.occupancy, &turn)
+        // Keep the client's cursors for topics that do not exist yet. They count towards the limit on cursor entries.
+        // Treat topics that the session may not read in the same way. If their cursors did not count, a client could
+        // use the limit to find out whether a private topic exists.
+        var pending: [TopicName: Cursor] = [:]
+        if task.filter.exact == nil, let cursors = task.since?.cursors {
+            pending = cursors.filter { task.filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
+        }
+        guard
+            let replaced = context.subscriptions.insert(
+                task, pendingCursors: pending, of: sessionIndex, &context.sessions, &turn)
+        else { return .none }
+        if replaced.presence != task.presence {
+            presence.chargeLeaving(
+                task.filter, replaced, context.sessions[sessionIndex].participant, at: turn.now.monotonic)
+        }
+        return replaced.presence
+    }
+
+    /// Makes a session follow a topic that matches one of its wildcards.
+    ///
+    /// If the topic is new, the session reads it from the client's cursor in `since`, or from the beginning if there is
+    /// no such cursor. If the session has just gained read access to an existing topic, it gets only future messages.
+    ///
+    /// - Parameters:
+    ///   - filters: the session's wildcards that match the topic, in any order.
+    ///   - isNew: whether the topic was created just now.
+    func joinByWildcard(
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, matching filters: [TopicFilter], isNew: Bool,
+        _ turn: inout Turn
+    ) {
+        guard !filters.isEmpty, let connection = context.sessions[ifOpen: sessionIndex]?.connection,
+            let name = context.topics[ifKnown: topic]?.name, context.sessions[sessionIndex].feeds[topic] == nil,
+            authorizer.readRefusal(sessionIndex, topic) == nil
+        else { return }
+        let heads = context.topics[topic].heads
+        let isHeld = topicWork.gather(topic, named: name, for: connection)
+        let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
+        if isNew, startCursor != nil || !heads.offsets.isEmpty {
+            var start = startCursor ?? Cursor()
+            // Limit the cursor to this node's latest offsets, as the log does for an existing table. If the client's
+            // cursor were ahead of them, the client would miss rows that reach this node later.
+            if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
+            let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
+            let feed = TopicFeed(
+                selectors: feeds.selectors(sessionIndex, name, wildcards: filters), stage: .reading(reading))
+            feeds.startFeed(feed, sessionIndex, topic, &turn)
+            return catchUp.continueCatchUp(sessionIndex, topic, &turn)
+        }
+        if isHeld { return feeds.holdReader(sessionIndex, topic, &turn) }
+        if !isNew, !heads.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, heads))) }
+        feeds.follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
+    }
+
+    /// Removes and returns the cursor that the client sent for a topic before the session could follow it. If several
+    /// subscriptions have such a cursor, the one whose filter sorts last wins.
+    private func removePendingCursor(for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex)
+        -> Cursor?
+    {
+        guard context.sessions[sessionIndex].pendingCursorEntries > 0 else { return nil }
+        var found: [(filter: TopicFilter, cursor: Cursor)] = []
+        for filter in filters {
+            guard
+                let cursor = context.sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(
+                    forKey: name)
+            else { continue }
+            context.sessions[sessionIndex].pendingCursorEntries -= 1 + cursor.entryCount
+            found.append((filter, cursor))
+        }
+        return found.max(by: { $0.filter < $1.filter })?.cursor
+    }
+
+    /// Removes a session's grant for a topic, unless the session still has an active or pending subscription to that
+    /// topic. A grant is a set of extra rights that came with a subscription.
+    func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
+        guard !context.sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
+            context.sessions[sessionIndex].subscriptions[filter] == nil,
+            context.sessions[sessionIndex].tasks[filter] == nil
+        else { return }
+        context.sessions[sessionIndex].principal.grants[name] = nil
+    }
+
+    /// Makes a subscription live although its topic does not exist.
+    private func activateWaiting(
+        _ id: SubscribeTask.ID, _ task: SubscribeTask, _ name: TopicName, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        let denial = context.access.refusal(of: .read, on: name, nil, for: context.sessions[sessionIndex].principal)
+        if let refusal = denial ?? limitRefusal(task, sessionIndex) { return abandon(id, refusal, &turn) }
+        if let refusal = presence.joinRefusal(task, sessionIndex, at: turn.now.monotonic) {
+            return abandon(id, refusal, &turn)
+        }
+        context.subscriptions.removeTask(id, &context.sessions, &turn)
+        context.sessions[sessionIndex].completeDeferredReply()
+        let before = register(task, sessionIndex, &turn)
+        wait(for: name, sessionIndex, &turn)
+        let reply = Reply.subscribed(task.filter, cursors: [(name, Cursor())], recovered: true, missed: 0)
+        turn.answer(reply, task.connection, task.reference)
+        presence.subscribed(
+            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant, generation: nil,
+            channel: task.channel, &turn)
+    }
+
+    /// Makes a subscription wait until its topic is created.
+    func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        context.subscriptions.wait(context.sessions[sessionIndex].connection, for: name)
+        // The topic may turn out to be a memory topic. Other nodes forward the messages of memory topics only on
+        // request, so ask now to avoid missing the first messages.
+        holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
+    }
+
+    /// Makes the sessions that waited for a new topic follow it from its beginning.
+    func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
+        let name = context.topics[topic].name
+        for connection in context.subscriptions.removeWaiting(for: name) {
+            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
+            if let refusal = authorizer.readRefusal(sessionIndex, topic) {
+                endFeed(sessionIndex, topic, because: refusal, &turn)
+                continue
+            }
+            let generation = context.topics[topic].definition.generation
+            presence.moveMember(context.sessions[sessionIndex].participant, of: name, to: generation, &turn)
+            if context.sessions[sessionIndex].feeds[topic] == nil {
+                catchUp.followFromBeginning(sessionIndex, topic, &turn)
+            }
+        }
+    }
+
+    /// If a topic has become a memory topic since the session subscribed, asks the other nodes to forward its messages.
+    ///
+    /// This can happen if two nodes create the same topic concurrently, one on disk and one in memory. When the nodes
+    /// exchange their records, both adopt the definition that was created first.
+    func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
+        let definition = context.topics[topic].definition
+        guard definition.durability == .memory else { return }
+        holdInterest(of: sessionIndex, in: TopicFilter(definition.name), &turn)
+    }
+
+    /// Asks the other nodes to forward the messages that match a session's subscription, unless they were asked
+    /// already.
+    private func holdInterest(of sessionIndex: SessionIndex, in filter: TopicFilter, _ turn: inout Turn) {
+        guard context.sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
+        context.sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true
+        _ = context.subscriptions.holdInterest(in: filter, &turn)
+    }
+
+    /// Stops delivering a topic's messages to a session.
+    func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard feeds.stop(sessionIndex, topic, &turn) else { return }
+        topicWork.forget(topic, of: context.sessions[sessionIndex].connection)
+    }
+
+    /// Stops delivering a topic's messages to a session, and tells the client why. If the session subscribed to the
+    /// topic by name, also removes that subscription.
+    func endFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, because refusal: Refusal, _ turn: inout Turn) {
+        guard let name = context.topics[ifKnown: topic]?.name else { return }
+        unfollow(sessionIndex, topic, &turn)
+        removeSubscription(sessionIndex, TopicFilter(name), &turn)
+        turn.emit(.notify(context.sessions[sessionIndex].connection, .subscriptionEnded(name, refusal)))
+    }
+
+    /// Updates the delivery of a topic's messages to a session after the session's subscriptions have changed.
+    func refresh(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let name = context.topics[ifKnown: topic]?.name, let feed = context.sessions[sessionIndex].feeds[topic]
+        else { return }
+        let selectors = feeds.selectors(sessionIndex, name)
+        if selectors?.isEmpty == true { return unfollow(sessionIndex, topic, &turn) }
+        context.sessions[sessionIndex].feeds[topic]!.selectors = selectors
+        switch feed.stage {
+        case .reading: break
+        case .listed:
+            if selectors != nil {
+                let heads = context.topics[topic].heads
+                feeds.move(
+                    sessionIndex, topic, to: .selective(seen: heads, after: context.topics.deliveredThrough), &turn)
+            }
+        case .selective(let seen, let after): feeds.goLive(sessionIndex, topic, seen: seen, after: after, &turn)
+        }
+    }
+
+    /// Removes a subscription. The caller must then call `refresh` for each topic that the subscription matched.
+    func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
+        guard let removed = context.subscriptions.remove(filter, of: sessionIndex, &context.sessions) else { return }
+        let participant = context.sessions[sessionIndex].participant
+        presence.unsubscribed(filter, removed, participant, at: context.sessions[sessionIndex].address, &turn)
+        dropUnusedGrant(for: filter, sessionIndex)
+        if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
+        if removed.isMember, let name = filter.exact { groupMembers.leaveGroup(in: name, participant, &turn) }
+        if removed.holdsInterest { context.subscriptions.releaseInterest(in: filter, &turn) }
+    }
+
+    /// Cancels the setup of a subscription, and sends the refusal to the client.
+    func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
+        guard let task = context.subscriptions.cancelTask(id, &context.sessions, &turn) else { return }
+        if task.responds, let name = task.filter.exact, let sessionIndex = context.sessions.index(of: task.connection),
+            context.sessions[sessionIndex].subscriptions[task.filter]?.responds != true
+        {
+            requests.unregisterResponder(name, context.sessions[sessionIndex].participant, &turn)
+        }
+        if task.group != nil, let name = task.filter.exact,
+            let sessionIndex = context.sessions.index(of: task.connection),
+            context.sessions[sessionIndex].subscriptions[task.filter]?.isMember != true
+        {
+            groupMembers.leaveGroup(in: name, context.sessions[sessionIndex].participant, &turn)
+        }
+        context.sessions.completeDeferredReply(of: task.connection)
+        if let sessionIndex = context.sessions.index(of: task.connection) {
+            monitoring.noteRefusal(of: task.filter, refusal, context.sessions[sessionIndex], &turn)
+            dropUnusedGrant(for: task.filter, sessionIndex)
+            resumePostponedStarts(sessionIndex, &turn)
+        }
+        turn.refuse(refusal, task.connection, task.reference)
+    }
+
+    /// Rechecks the responders and group members of a topic whose setup is still running. If the topic is gone or one
+    /// of them has lost access, its announcement is withdrawn. The setup itself continues, and checks the access again
+    /// in its last step.
+    func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
+        for task in context.subscriptions.announcingTasks(in: name) {
+            guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }
+            let participant = context.sessions[sessionIndex].participant
+            if task.responds, !mayRespond(sessionIndex, in: name) {
+                requests.unregisterResponder(name, participant, &turn)
+            }
+            if task.group != nil, !mayJoinGroup(sessionIndex, in: name) {
+                groupMembers.leaveGroup(in: name, participant, &turn)
+            }
+        }
+    }
+
+    func mayRespond(_ sessionIndex: SessionIndex, in name: TopicName) -> Bool {
+        guard let topic = context.topics.index(of: name), authorizer.readRefusal(sessionIndex, topic) == nil else {
+            return false
+        }
+        return authorizer.answerRefusal(sessionIndex, topic) == nil
+    }
+
+    func mayJoinGroup(_ sessionIndex: SessionIndex, in name: TopicName) -> Bool {
+        guard let topic = context.topics.index(of: name), authorizer.readRefusal(sessionIndex, topic) == nil else {
+            return false
+        }
+        return authorizer.memberRefusal(sessionIndex, topic, acknowledges: false) == nil
+    }
+
+    /// Checks that the session may still receive a topic's messages, and stops delivering them if it may not.
+    func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        // A caller may check many topics over several iterations of the event loop. In the meantime, this topic may
+        // have been deleted and its index reused, so make sure that the session still follows it.
+        guard context.sessions[ifOpen: sessionIndex]?.feeds[topic] != nil,
+            let refusal = authorizer.followRefusal(sessionIndex, topic)
+        else { return }
+        endFeed(sessionIndex, topic, because: refusal, &turn)
+    }
+
+    /// Lets the session's next postponed wildcard subscription start. Does nothing while the session is at its limit of
+    /// start positions.
+    func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        guard !holdsTooManyStarts(sessionIndex), topicWork.resumePostponed(of: connection) else { return }
+        if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
+    }
+
+    func holdsTooManyStarts(_ sessionIndex: SessionIndex) -> Bool {
+        context.sessions[sessionIndex].pendingStarts >= context.settings.pendingStartsPerConnection
+    }
+}
+
+extension TopicPage {
+    /// The start cursor, moved back to just before any gaps. A cursor after a gap would let the client skip the gap
+    /// without being told.
+    var cursorBeforeGaps: Cursor {
+        var startCursor = cursor
+        for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }
+        return startCursor
+    }
+
+    /// How many messages are missing in the gaps.
+    var missed: UInt64 { gaps.reduce(0) { $0.addingWithSaturation($1.to - $1.from).addingWithSaturation(1) } }
+}

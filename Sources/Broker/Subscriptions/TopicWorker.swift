@@ -1,0 +1,480 @@
+import Model
+
+/// Runs the jobs in ``TopicWork``: finding where subscriptions start, activating wildcards, unsubscribing, and
+/// rechecking permissions.
+///
+/// A request can affect many topics. In one iteration, the event loop processes at most ``ShardSettings/topicsPerTurn``
+/// topics. It then serves its sockets before it continues.
+final class TopicWorker {
+    private let context: ShardContext
+    private let topicWork: TopicWork
+    private let authorizer: Authorizer
+    private let reads: ReadScheduler
+    private let feeds: Feeds
+    private let catchUp: CatchUp
+    private let presence: PresenceHandler
+    private let subscriptionLifecycle: SubscriptionLifecycle
+    private let deliverer: Deliverer
+
+    init(
+        context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, reads: ReadScheduler, feeds: Feeds,
+        catchUp: CatchUp, presence: PresenceHandler, subscriptionLifecycle: SubscriptionLifecycle, deliverer: Deliverer
+    ) {
+        self.context = context
+        self.topicWork = topicWork
+        self.authorizer = authorizer
+        self.reads = reads
+        self.feeds = feeds
+        self.catchUp = catchUp
+        self.presence = presence
+        self.subscriptionLifecycle = subscriptionLifecycle
+        self.deliverer = deliverer
+    }
+
+    /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
+    /// iteration of the event loop has already processed its maximum number of topics.
+    func runOrEnqueue(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
+            topicWork.append(job, of: connection)
+        } else {
+            topicWork.markRunning(for: connection)
+            work(on: job, of: connection, &turn)
+        }
+        scheduleTopicWork(&turn)
+    }
+
+    /// Like ``runOrEnqueue(_:_:_:)``, for checking the permissions of a session.
+    func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        let followed = context.sessions[sessionIndex].feeds.keys.sorted()[...]
+        if topicWork.isBusy(with: connection) || topicWork.isExhausted {
+            topicWork.appendAccessCheck(of: followed, by: connection)
+        } else {
+            topicWork.markRunning(for: connection)
+            let check = TopicWork.AccessCheck(followed: followed)
+            topicWork.end(for: connection, rest: checkAccess(check, sessionIndex, &turn))
+        }
+        scheduleTopicWork(&turn)
+    }
+
+    /// Runs the queued jobs, up to the work limit for one iteration of the event loop.
+    func workOnTopics(_ turn: inout Turn) {
+        topicWork.resetBudget()
+        while !topicWork.isExhausted, let (connection, job) = topicWork.next() { work(on: job, of: connection, &turn) }
+        if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
+    }
+
+    /// Whether a job affects only topics that the client has named explicitly. Such a job need not wait for the next
+    /// iteration of the event loop.
+    private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
+        switch job {
+        case .start(let id, _), .activate(let id): context.subscriptions[task: id]?.filter.exact != nil
+        case .unsubscribe(let filters, _, _): filters.allSatisfy { $0.exact != nil }
+        case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
+        case .startPostponed, .continueActivation, .checkAccess: false
+        }
+    }
+
+    private func startsWildcard(_ job: TopicWork.Job) -> Bool {
+        switch job {
+        case .start, .startPostponed, .activate: !isForNamedTopics(job)
+        case .continueActivation, .unsubscribe, .leave, .checkAccess: false
+        }
+    }
+
+    /// Continues the jobs that waited because a session was congested.
+    func resumeTopicWork(of connection: ConnectionID, _ turn: inout Turn) {
+        topicWork.drained(connection)
+        scheduleTopicWork(&turn)
+    }
+
+    private func scheduleTopicWork(_ turn: inout Turn) {
+        if topicWork.needsTurn() { turn.schedule(.topicWork, at: .zero) }
+    }
+
+    private func work(on job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn) {
+        var rest: TopicWork.Job? = job
+        while let job = rest, let sessionIndex = context.sessions.index(of: connection) {
+            if topicWork.hasTooManyUnreadTopics(connection), startsWildcard(job) {
+                return topicWork.suspend(job, of: connection)
+            }
+            rest = perform(job, sessionIndex, &turn)
+            if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
+        }
+        topicWork.end(for: connection, rest: rest)
+        if let sessionIndex = context.sessions.index(of: connection) {
+            subscriptionLifecycle.resumePostponedStarts(sessionIndex, &turn)
+        }
+    }
+
+    /// Does as much of a job as the work limit for this iteration of the event loop allows.
+    ///
+    /// - Returns: the rest of the job; nil if it is done.
+    private func perform(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job? {
+        switch job {
+        case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
+        case .startPostponed:
+            // The session may have reached its limit of start positions again while this job was queued.
+            let isFull = subscriptionLifecycle.holdsTooManyStarts(sessionIndex)
+            guard let id = topicWork.popPostponed(of: context.sessions[sessionIndex].connection, if: !isFull),
+                let filter = context.subscriptions[task: id]?.filter
+            else { return nil }
+            return findWildcardStarts(id, filter, after: nil, sessionIndex, &turn)
+        case .activate(let id):
+            if context.subscriptions[task: id]?.filter.exact == nil { return registerWildcard(id, sessionIndex, &turn) }
+            subscriptionLifecycle.activate(id, &turn)
+            return nil
+        case .continueActivation: return continueActivation(sessionIndex, &turn)
+        case .unsubscribe(let filters, let reference, let number):
+            return .leave(unsubscribe(filters, number: number, reference, sessionIndex, &turn))
+        case .leave(let leaving): return leave(leaving, sessionIndex, &turn)
+        case .checkAccess(let check): return checkAccess(check, sessionIndex, &turn)
+        }
+    }
+
+    // MARK: Subscribing
+
+    private func start(_ id: SubscribeTask.ID, after last: TopicName?, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> TopicWork.Job?
+    {
+        guard let task = context.subscriptions[task: id] else { return nil }
+        if let name = task.filter.exact {
+            guard findStarts(id, in: [name], sessionIndex, &turn) != nil else { return nil }
+            return context.subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
+        }
+        // A wildcard subscription that wants only new messages needs nothing from the log.
+        guard task.since != nil || task.snapshot == true else { return .activate(id) }
+        // Postpone a subscription only before it starts to search for topics. A search that has started always
+        // finishes, even if it exceeds the limit on start positions.
+        if last == nil,
+            subscriptionLifecycle.holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection)
+        {
+            topicWork.postpone(id, of: task.connection)
+            return nil
+        }
+        return findWildcardStarts(id, task.filter, after: last, sessionIndex, &turn)
+    }
+
+    private func findWildcardStarts(
+        _ id: SubscribeTask.ID, _ filter: TopicFilter, after last: TopicName?, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> TopicWork.Job? {
+        let portion = context.topics.names.matching(filter, after: last, limit: topicWork.left)
+        topicWork.spend(portion.count)
+        context.subscriptions[task: id]!.isFindingStarts = portion.last != nil
+        guard findStarts(id, in: portion.names, sessionIndex, &turn) != nil else { return nil }
+        if let last = portion.last { return .start(id, after: last) }
+        return context.subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
+    }
+
+    private func registerWildcard(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork
+        .Job?
+    {
+        guard let task = context.subscriptions[task: id] else { return nil }
+        if let refusal = subscriptionLifecycle.limitRefusal(task, sessionIndex) {
+            subscriptionLifecycle.abandon(id, refusal, &turn)
+            return nil
+        }
+        context.subscriptions.removeTask(id, &context.sessions, &turn)
+        // Register the subscription now, so that it also covers topics that are created before the subscribe reply is
+        // sent.
+        let before = subscriptionLifecycle.register(task, sessionIndex, &turn)
+        // Scanning the cursors counts towards the work limit. About 16 entries cost as much as one topic.
+        topicWork.spend(min(task.entryCount / 16, topicWork.left))
+        topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
+        return .continueActivation
+    }
+
+    private func continueActivation(_ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job? {
+        let connection = context.sessions[sessionIndex].connection
+        // Copy only the task, not the whole `WildcardActivation`. A second reference to the activation's list of topics
+        // would make Swift copy that list at the next change (copy-on-write).
+        guard let task = topicWork[activationOf: connection]?.task else { return nil }
+        let cost = context.sessions[sessionIndex].wildcards.costPerTopic
+        if topicWork[activationOf: connection]!.isGathering {
+            let portion = context.topics.names.matching(
+                task.filter, after: topicWork[activationOf: connection]!.last,
+                limit: topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
+            for topic in advanceToHeads(portion.names, sessionIndex, &turn) { gather(topic, task, sessionIndex, &turn) }
+            topicWork[activationOf: connection]!.last = portion.last
+            if portion.last == nil { reply(sessionIndex, &turn) }
+            return .continueActivation
+        }
+        while !topicWork.isExhausted {
+            guard let topic = topicWork[activationOf: connection]?.release() else {
+                topicWork[activationOf: connection] = nil
+                return nil
+            }
+            topicWork.spend(1, costing: cost)
+            release(topic, task, sessionIndex, &turn)
+        }
+        return .continueActivation
+    }
+
+    /// Adds a topic to the wildcard subscription that is becoming live.
+    private func gather(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard topicWork[activationOf: task.connection]!.gather(topic) else { return }
+        if let page = subscriptionLifecycle.page(of: task, topic) {
+            feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
+        } else if context.sessions[sessionIndex].feeds[topic] == nil {
+            feeds.holdReader(sessionIndex, topic, &turn)
+        }
+    }
+
+    /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
+    private func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        let found = topicWork[activationOf: connection]!.endGathering()
+        let (task, before) = (
+            topicWork[activationOf: connection]!.task, topicWork[activationOf: connection]!.presenceBefore
+        )
+        var missed: UInt64 = 0
+        if !task.resolved.isEmpty {
+            for topic in found {
+                missed = missed.addingWithSaturation(subscriptionLifecycle.page(of: task, topic)?.missed ?? 0)
+            }
+        }
+        let cursors = found.map {
+            (
+                topic: context.topics[$0].name,
+                cursor: feeds.summary(of: feeds.currentCursor(sessionIndex, $0), $0, for: task)
+            )
+        }
+        let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
+        context.sessions[sessionIndex].completeDeferredReply()
+        turn.answer(reply, connection, task.reference)
+        if context.sessions[sessionIndex].isCongested { topicWork.countUnreadTopics(cursors.count, of: connection) }
+        presence.subscribed(
+            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant, generation: nil,
+            &turn)
+    }
+
+    /// Called after the reply to a wildcard subscription has been sent. Starts to deliver the messages of one matching
+    /// topic, which were held back until now.
+    private func release(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard feeds.reader(sessionIndex, topic)?.isHeld == true else {
+            return subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
+        }
+        feeds.edit(sessionIndex, topic) { $0.isHeld = false }
+        if let page = task.resolvedPage(of: context.topics[topic].definition) {
+            catchUp.continueReading(from: page, sessionIndex, topic, &turn)
+        } else {
+            catchUp.continueCatchUp(sessionIndex, topic, &turn)
+        }
+    }
+
+    // MARK: Unsubscribing
+
+    /// Finishes an unsubscribe: stops following the topics that no remaining subscription matches. Sends the reply when
+    /// all topics are checked.
+    private func leave(_ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job?
+    {
+        var leaving = leaving
+        let cost = context.sessions[sessionIndex].wildcards.costPerTopic
+        let isDone: Bool
+        switch leaving.topics {
+        case .matching(let filter, let last):
+            let portion = context.topics.names.matching(filter, after: last, limit: topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
+            for topic in portion.names.compactMap({ context.topics.index(of: $0) }) {
+                subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
+            }
+            leaving.topics = .matching(filter, after: portion.last)
+            isDone = portion.last == nil
+        case .among(let followed, let filters):
+            let portion = followed.prefix(topicWork.topicsLeft(costing: cost))
+            topicWork.spend(portion.count, costing: cost)
+            for topic in portion {
+                guard let name = context.topics[ifKnown: topic]?.name, filters.hasMatch(for: name) else { continue }
+                subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
+            }
+            leaving.topics = .among(followed[portion.endIndex...], filters)
+            isDone = portion.endIndex == followed.endIndex
+        }
+        guard isDone else { return .leave(leaving) }
+        let connection = context.sessions[sessionIndex].connection
+        context.sessions[sessionIndex].completeDeferredReply()
+        context.sessions[sessionIndex].release(bytes: leaving.filters.pendingBytes + leaving.reference.pendingBytes)
+        for filter in leaving.filters { turn.answer(.unsubscribed(filter), connection, leaving.reference) }
+        return nil
+    }
+
+    // MARK: Permissions
+
+    /// Stops following topics that the session may no longer read. Then follows topics that match its wildcards and
+    /// that it may read now.
+    private func checkAccess(_ check: TopicWork.AccessCheck, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> TopicWork.Job?
+    {
+        var check = check
+        let portion = check.followed.prefix(topicWork.left)
+        topicWork.spend(portion.count)
+        for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
+        check.followed = check.followed[portion.endIndex...]
+        guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
+            return check.followed.isEmpty ? nil : .checkAccess(check)
+        }
+        guard !topicWork.isExhausted else { return .checkAccess(check) }
+        let cost = context.sessions[sessionIndex].wildcards.costPerTopic
+        let names = context.topics.names.matching(nil, after: check.last, limit: topicWork.topicsLeft(costing: cost))
+        topicWork.spend(names.count, costing: cost)
+        for name in names.names {
+            guard let topic = context.topics.index(of: name), context.sessions[sessionIndex].feeds[topic] == nil else {
+                continue
+            }
+            let filters = context.sessions[sessionIndex].wildcards.matching(name)
+            subscriptionLifecycle.joinByWildcard(sessionIndex, topic, matching: filters, isNew: false, &turn)
+        }
+        check.last = names.last
+        return names.last == nil ? nil : .checkAccess(check)
+    }
+
+    /// Ends subscriptions. For a subscription to one topic, delivery is updated immediately. For wildcard
+    /// subscriptions, the returned job updates the delivery of each matching topic.
+    private func unsubscribe(
+        _ filters: [TopicFilter], number: UInt64, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) -> TopicWork.Leaving {
+        for filter in filters {
+            for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
+                // Keep a subscription that was requested after the unsubscribe. But always cancel the setup of a
+                // responder or group member. It may already have been announced to the other nodes, and this
+                // unsubscribe can withdraw the announcement.
+                if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
+                    continue
+                }
+                subscriptionLifecycle.abandon(
+                    id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
+            }
+            if let old = context.sessions[sessionIndex].subscriptions[filter] {
+                presence.chargeLeaving(filter, old, context.sessions[sessionIndex].participant, at: turn.now.monotonic)
+            }
+            subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
+        }
+        for topic in Set(filters.compactMap { $0.exact.flatMap { context.topics.index(of: $0) } }).sorted() {
+            subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
+        }
+        let wildcards = filters.filter { $0.exact == nil }
+        if wildcards.count == 1, wildcards[0].literalParent != nil {
+            let left = TopicWork.LeftTopics.matching(wildcards[0], after: nil)
+            return TopicWork.Leaving(filters: filters, reference: reference, topics: left)
+        }
+        // Put the wildcards in a tree, so that each topic of the session is checked only once against all of them.
+        var tree = FilterTree<Void>()
+        for filter in wildcards { tree[filter] = () }
+        let followed = wildcards.isEmpty ? [] : context.sessions[sessionIndex].feeds.keys.sorted()
+        return TopicWork.Leaving(filters: filters, reference: reference, topics: .among(followed[...], tree))
+    }
+
+    /// Asks the log where a subscription starts in each of the given topics. The log is not asked if the subscription
+    /// wants only new messages.
+    ///
+    /// - Returns: the topics that the session may read; nil if the subscription was refused.
+    private func findStarts(
+        _ id: SubscribeTask.ID, in names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> [TopicIndex]? {
+        guard let task = context.subscriptions[task: id] else { return nil }
+        let found = advanceToHeads(names, sessionIndex, &turn)
+        for topic in found {
+            let definition = context.topics[topic].definition
+            if let refusal = refusal(of: task.start(of: definition.name), topic, own: context.ledger.origin) {
+                subscriptionLifecycle.abandon(id, refusal, &turn)
+                return nil
+            }
+            guard let start = task.start(of: definition) else { continue }
+            context.subscriptions[task: id]!.unresolved[definition.name] = definition.generation
+            if task.filter.exact == nil {
+                context.subscriptions[task: id]!.startCount += 1
+                context.sessions[sessionIndex].pendingStarts += 1
+            }
+            // Count the queued read as well. It needs its own count, because it stays in the queue even if the task is
+            // cancelled.
+            context.sessions[sessionIndex].pendingStarts += 1
+            context.sessions[sessionIndex].reads.enqueue(
+                .resolve(id, definition.name, generation: definition.generation, start))
+        }
+        reads.startReads(sessionIndex, &turn)
+        return found
+    }
+
+    /// Delivers all pending messages up to the latest offsets of the given topics. A subscriber that is added next
+    /// receives exactly the messages after those offsets.
+    ///
+    /// If the messages do not fit into this step, the subscriber starts where the delivery has stopped. It then also
+    /// gets some messages that were published while its request was pending.
+    ///
+    /// - Returns: the topics that exist and that the session may read, in the order of `names`.
+    private func advanceToHeads(_ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn) -> [TopicIndex]
+    {
+        let names = names.filter { authorizer.readable($0, sessionIndex) != nil }
+        deliverer.deliverThroughHeads(of: names, &turn)
+        return names.compactMap { authorizer.readable($0, sessionIndex) }
+    }
+
+    /// Refuses a cursor that points past the end of the partition to which this node is writing. With such a cursor,
+    /// the client would silently skip new messages until the partition reaches the cursor's offset.
+    ///
+    /// Other partitions are not checked. If a peer is writing to a partition, the client may really be ahead of this
+    /// node. If nobody writes to a partition any more, there are no new messages to skip.
+    private func refusal(of start: ReadStart?, _ topic: TopicIndex, own: Origin) -> Refusal? {
+        guard case .cursor(let cursor) = start else { return nil }
+        let state = context.topics[topic]
+        let partition = Partition(origin: own, generation: state.definition.generation)
+        guard cursor[partition] > state.delivered[partition] else { return nil }
+        return .invalidMessage(
+            "\"since\" of topic \"\(state.name)\" names offset \(cursor[partition]) of partition \(partition), "
+                + "whose last offset is \(state.delivered[partition]): "
+                + "subscribe without \"since\", or from the beginning")
+    }
+
+    /// Handles the result of asking the log where a subscription starts in one topic.
+    func resolved(
+        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        guard let generation = context.subscriptions[task: id]?.unresolved.removeValue(forKey: name) else { return }
+        switch result {
+        case .success(let page):
+            if !page.forgotten.isEmpty {
+                return subscriptionLifecycle.abandon(id, .cursorTooOld(name, page.forgotten), &turn)
+            }
+            context.subscriptions[task: id]!.resolved[name] = (generation, page)
+        case .failure(let refusal):
+            // A wildcard subscription ignores a topic that was deleted in the meantime. All other errors are reported
+            // to the client.
+            let isGone = context.topics.index(of: name) == nil && context.subscriptions[task: id]!.filter.exact == nil
+            if !isGone { return subscriptionLifecycle.abandon(id, refusal, &turn) }
+        }
+        guard context.subscriptions[task: id]!.unresolved.isEmpty, !context.subscriptions[task: id]!.isFindingStarts
+        else { return }
+        runOrEnqueue(.activate(id), sessionIndex, &turn)
+    }
+
+    /// Starts the queued read that finds where a subscription starts in one topic.
+    func readStart(
+        _ start: ReadStart, of task: SubscribeTask.ID, in name: TopicName, generation: UInt32,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        context.sessions[sessionIndex].pendingStarts -= 1
+        subscriptionLifecycle.resumePostponedStarts(sessionIndex, &turn)
+        guard context.subscriptions[task: task] != nil else { return }
+        let mode = TopicRead.Mode.resolve(start, through: context.topics.deliveredThrough)
+        let purpose = ReadPurpose.resolve(task, context.sessions[sessionIndex].connection, name)
+        _ = reads.read(name, generation, mode, for: purpose, sessionIndex, &turn)
+    }
+
+    /// Queues an unsubscribe request behind the session's earlier jobs.
+    func enqueueUnsubscribe(
+        _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        context.sessions[sessionIndex].deferReply()
+        context.sessions[sessionIndex].hold(bytes: filters.pendingBytes + reference.pendingBytes)
+        let number = turn.nextNumber()
+        runOrEnqueue(.unsubscribe(filters, reference, number: number), sessionIndex, &turn)
+    }
+
+    /// Drops the jobs of a connection that is closing.
+    func closed(_ connection: ConnectionID) { topicWork.forget(connection) }
+}

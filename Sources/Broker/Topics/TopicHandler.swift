@@ -1,0 +1,405 @@
+import Model
+
+/// Creates, changes, deletes, lists and describes topics for clients.
+///
+/// It only writes a change to the ledger. ``TopicUpdater`` applies the change when its record is delivered.
+final class TopicHandler {
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private let acknowledger: Acknowledger
+    private let reads: ReadScheduler
+    private let retained: RetainedHandler
+
+    init(
+        context: ShardContext, authorizer: Authorizer, acknowledger: Acknowledger, reads: ReadScheduler,
+        retained: RetainedHandler
+    ) {
+        self.context = context
+        self.authorizer = authorizer
+        self.acknowledger = acknowledger
+        self.reads = reads
+        self.retained = retained
+    }
+
+    func createTopic(
+        _ create: Command.CreateTopic, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        if create.replacesTopic { return replaceTopic(create.name, reference, sessionIndex, &turn) }
+        let session = context.sessions[sessionIndex]
+        let rule = context.access.rule(for: create.name)
+        let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
+        let reservation = context.access.reservation(of: create.name, for: session.principal)
+        let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
+        let groups =
+            context.access.isAdmin(session.principal)
+            ? session.principal.groups : session.principal.groups(forTopicOf: defaultOwner)
+        let creation = TopicCreation(
+            name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
+            groups: reservation.map { [$0.owner] } ?? groups,
+            settings: TopicSettings(
+                retention: create.retention == .unlimited && create.kind == .stream
+                    ? rule?.retention ?? context.settings.defaultRetention : create.retention,
+                permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
+        if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
+        let result = context.ledger.createTopic(creation)
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
+    }
+
+    /// Finds a topic, or creates it on first use.
+    ///
+    /// The topic is created only if the caller passes `defaults`, or if a matching topic rule allows creation on first
+    /// use. The session must also have permission to create the topic and to perform `action`.
+    ///
+    /// - Throws: a refusal if the topic does not exist and was not created.
+    func findOrCreate(
+        _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults? = nil, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) throws(Refusal) -> TopicIndex {
+        if let topic = context.find(name, &turn) { return topic }
+        let result = context.ledger.createTopic(
+            try creationOnFirstUse(name, toDo: action, defaults: defaults, by: context.sessions[sessionIndex].principal)
+        )
+        // Look for the topic even after a failure. Another event loop may have created it first.
+        if context.find(name, &turn) == nil, context.isOutdated(name) { context.deliverAll(&turn) }
+        if let topic = context.topics.index(of: name) { return topic }
+        if case .failure(let refusal) = result { throw refusal }
+        throw .topicUnknown(name)
+    }
+
+    /// Creates a topic if the session may do so. Returns false if the topic exists, but this loop does not know it yet.
+    ///
+    /// - Parameter channel: the options of a subscription, which can give the session extra rights on the topic.
+    func createOnFirstUse(
+        _ name: TopicName, toDo action: AccessAction, _ defaults: TopicDefaults?, grant channel: ChannelOptions?,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> Bool {
+        guard authorizer.admitRequest(sessionIndex, at: turn.now) == nil else { return true }
+        var principal = context.sessions[sessionIndex].principal
+        if let grant = channel?.grant { principal.grants[name] = grant.isEmpty ? nil : grant }
+        guard let creation = try? creationOnFirstUse(name, toDo: action, defaults: defaults, by: principal) else {
+            return true
+        }
+        _ = context.ledger.createTopic(creation)
+        return context.find(name, &turn) != nil || !context.isOutdated(name)
+    }
+
+    /// Returns the topic that a first use creates.
+    ///
+    /// - Throws: a refusal if this use may not create the topic.
+    private func creationOnFirstUse(
+        _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults?, by principal: Principal
+    ) throws(Refusal) -> TopicCreation {
+        let rule = context.access.rule(for: name)
+        guard !name.isSystem || principal.hasGrant(to: .create, name), defaults != nil || rule?.isCreatedOnUse == true,
+            context.access.refusal(of: .create, on: name, nil, for: principal) == nil,
+            context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
+                == nil
+        else { throw authorizer.refusalOfMissing(name, action, for: principal) }
+        // A client with delegated rights is checked only by its protocol's own access rules, so it could create topics
+        // with any names. To leave room for others, such a client gets a stricter topic limit: half the usual one.
+        let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
+        let reservation = context.access.reservation(of: name, for: principal)
+        let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
+        let limit = context.settings.topics / (isDelegated ? 2 : 1)
+        if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
+        var retention = rule?.retention ?? defaults?.retention
+        if retention == nil, context.settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
+        let creation = TopicCreation(
+            name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk, owner: owner,
+            groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
+            settings: TopicSettings(
+                retention: retention ?? context.settings.defaultRetention,
+                permission: rule?.permission ?? defaults?.permission ?? defaultPermission(under: reservation)))
+        // Do not create a topic whose permission mask would deny the action to its own creator.
+        if let refusal = context.access.refusal(of: action, on: name, creation.preview, for: principal) {
+            throw refusal
+        }
+        return creation
+    }
+
+    private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
+        reservation?.permission(nodeDefault: context.settings.defaultPermission) ?? context.settings.defaultPermission
+    }
+
+    func destroyTopic(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let action = AuditedAction(.deleteTopic, on: name.text)
+        guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
+        let result = context.ledger.destroyTopic(name, authorizedBy: context.topics[topic].definition)
+        if case .success = result { deleteDerivedData(of: name) }
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicDestroyed($0.name) }
+    }
+
+    private func replaceTopic(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
+        guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
+        // Require a majority, because the new topic copies its permissions from this node's definition. If this node is
+        // cut off, it may have missed a change that made the topic private. The copy would then undo that change
+        // permanently.
+        guard context.peers.reachable.count + 1 > context.ledger.memberCount / 2 else {
+            let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
+        let result = context.ledger.replaceTopic(context.topics[topic].definition)
+        if case .success = result { deleteDerivedData(of: name) }
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
+    }
+
+    /// Deletes the dead letters and the retained message of a deleted topic.
+    private func deleteDerivedData(of name: TopicName) {
+        if let letters = name.deadLetters { _ = context.ledger.destroyTopic(letters) }
+        retained.deleteRetained(of: name)
+    }
+
+    func changeTopic(
+        _ name: TopicName, _ retention: Retention?, _ permission: PermissionMask?, _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let action = AuditedAction(changing: name, retention, permission)
+        guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
+        if retention ?? .unlimited != .unlimited, context.topics[topic].definition.kind == .table {
+            return turn.refuse(Self.tableRetention, context.sessions[sessionIndex].connection, reference)
+        }
+        if let refusal = retention.flatMap(Self.retentionRefusal) {
+            return turn.refuse(refusal, context.sessions[sessionIndex].connection, reference)
+        }
+        let (definition, principal) = (context.topics[topic].definition, context.sessions[sessionIndex].principal)
+        let isOwner = principal.user == definition.owner && !principal.isAnonymous && !principal.isForeign
+        let result = context.ledger.changeTopic(
+            name, retention: retention, permission: permission, authorizedBy: definition,
+            isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
+        // An unchanged mask counts as a removal, because the client may be repeating a removal that was not confirmed.
+        let old = definition.settings.permission
+        let removesRights = permission.map { $0 == old || !$0.covers(old) } ?? false
+        auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
+            .topicChanged($0)
+        }
+    }
+
+    func listTopics(
+        _ list: Command.ListTopics, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let session = context.sessions[sessionIndex]
+        guard (1...context.settings.listedTopics).contains(list.limit) else {
+            let refusal = Refusal.invalidMessage(
+                "\"limit\" is \(list.limit); it must be 1 to \(context.settings.listedTopics)")
+            return turn.refuse(refusal, session.connection, reference)
+        }
+        context.sessions[sessionIndex].deferReply()
+        let listing = TopicListing(list: list, reference: reference, last: list.after)
+        let bytes = reference.pendingBytes + (list.filter?.pendingBytes ?? 0)
+        context.sessions[sessionIndex].reads.enqueue(.list(listing), bytes: bytes)
+        reads.startReads(sessionIndex, &turn)
+    }
+
+    /// Continues to list topics. Returns false if the listing is not finished: the session has scanned as many names as
+    /// it may at one time, and must pause to let other sessions run.
+    private func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> Bool
+    {
+        let (list, connection) = (listing.list, context.sessions[sessionIndex].connection)
+        let limit = context.settings.namesPerTurn - context.sessions[sessionIndex].reads.namesChecked
+        var (count, more) = (0, false)
+        var (last, found) = (listing.last, listing.found)
+        context.topics.names.forEach(from: last?.text ?? "") { name in
+            guard name != last else { return true }
+            guard count < limit else { return false }
+            count += 1
+            if list.filter?.matches(name) ?? true, let topic = context.topics.index(of: name),
+                let definition = context.topics[ifKnown: topic]?.definition,
+                authorizer.readRefusal(sessionIndex, topic) == nil
+            {
+                more = found.count == list.limit
+                if more { return false }
+                found.append(definition)
+            }
+            last = name
+            return true
+        }
+        context.sessions[sessionIndex].reads.countCheckedNames(count)
+        (listing.last, listing.found) = (last, found)
+        guard more || count < limit else { return false }
+        context.sessions.completeDeferredReply(of: connection)
+        turn.answer(.topics(found, more: more), connection, listing.reference)
+        return true
+    }
+
+    func describeTopic(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        guard let topic = authorizer.authorize(.read, name, reference, sessionIndex, &turn) else { return }
+        let (connection, definition) = (context.sessions[sessionIndex].connection, context.topics[topic].definition)
+        let id = turn.newRead(for: .describe(connection, reference, name, generation: definition.generation))
+        context.sessions[sessionIndex].deferReply()
+        turn.emit(.describe(id, definition))
+    }
+
+    func topicPermission(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        guard let topic = authorizer.authorize(.read, name, reference, sessionIndex, &turn) else { return }
+        turn.answer(.permission(context.topics[topic].definition), context.sessions[sessionIndex].connection, reference)
+    }
+
+    private func creationRefusal(
+        _ create: Command.CreateTopic, _ preview: TopicDefinition, defaultOwner: String, _ principal: Principal
+    ) -> Refusal? {
+        if let refusal = context.access.refusal(of: .create, on: create.name, nil, for: principal) { return refusal }
+        if !context.access.isAdmin(principal), defaultOwner != principal.user,
+            let refusal = refusalOfCreatingForOther(create, preview, principal)
+        {
+            // Some clients always try to create their topic, and expect `topicExists` if it is already there. Send that
+            // error only to clients that may read or write the topic, because it reveals that the topic exists.
+            guard let existing = context.topics[create.name]?.definition else { return refusal }
+            let mayUse = [AccessAction.read, .write].contains {
+                context.access.refusal(of: $0, on: create.name, existing, for: principal) == nil
+            }
+            return mayUse ? .topicExists(create.name) : refusal
+        }
+        if preview.owner != defaultOwner, !context.access.isAdmin(principal) {
+            return .permissionDenied(action: "set another owner", topic: create.name.text)
+        }
+        if context.topics.index(of: create.name) == nil {
+            if !context.access.isAdmin(principal) {
+                if let refusal = capacityRefusal(limit: context.settings.topics, owner: preview.owner, principal) {
+                    return refusal
+                }
+            } else if context.topics.count >= context.settings.topicCeiling, !create.name.isTopLevelSystem {
+                return tooManyTopics
+            }
+        }
+        guard create.kind == .table else { return Self.retentionRefusal(create.retention) }
+        if create.durability == .memory {
+            return .notSupported("a table is kept on disk: \"durability\" must be \"disk\"")
+        }
+        if create.retention != .unlimited { return Self.tableRetention }
+        return nil
+    }
+
+    /// Checks a request to create a topic that, according to the configuration, belongs to another user. The client may
+    /// create only the kind of topic that a first publish would create: a stream with the configured settings. The
+    /// client must also be allowed to publish to that stream.
+    private func refusalOfCreatingForOther(
+        _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
+    ) -> Refusal? {
+        guard create.kind == .stream, create.durability == .disk, create.retention == .unlimited,
+            create.permission == nil
+        else {
+            return .permissionDenied(
+                action: "choose another owner's settings (give only the name, or ask an admin)", topic: create.name.text
+            )
+        }
+        return context.access.refusal(of: .write, on: create.name, preview, for: principal)
+    }
+
+    /// Returns a refusal if the cluster has no room for another topic; otherwise nil. Once the cluster has `limit`
+    /// topics, a new topic is allowed only for admins, and for owners who have few topics.
+    private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
+        guard context.topics.count >= limit else { return nil }
+        let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0]
+        let extra = reserve(beyond: context.settings.topics, forUserWith: own)
+        if extra > 0, context.topics.count < context.settings.topics + extra { return nil }
+        return tooManyTopics
+    }
+
+    private var tooManyTopics: Refusal {
+        let needsMemory =
+            context.topics.count >= context.settings.topicCeiling || context.settings.topics < ShardSettings().topics
+        return .unavailable(
+            "the cluster has \(context.topics.count) topics and cannot create more: delete unused topics"
+                + (needsMemory ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
+    }
+
+    /// Returns the reason why a retention is invalid; nil if it is valid. A limit of 0 is invalid, because it would
+    /// drop every message at once.
+    private static func retentionRefusal(_ retention: Retention) -> Refusal? {
+        let limits = [("messages", retention.messages), ("bytes", retention.bytes), ("seconds", retention.seconds)]
+        guard let wrong = limits.first(where: { $0.1 == 0 }) else { return nil }
+        return .invalidMessage(
+            "\"\(wrong.0)\" in \"retention\" is 0, which would keep nothing; "
+                + "it must be 1 or more, or be left out for no limit")
+    }
+
+    private static let tableRetention = Refusal.notSupported(
+        "a table keeps the newest version of each row, and nothing else: leave \"retention\" out")
+
+    /// Records the action in the audit log. Sends the reply once the write is on disk and the peers have confirmed it.
+    private func auditAndAcknowledge(
+        _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, removesRights: Bool = false,
+        _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn,
+        reply: (TopicDefinition) -> Reply
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        switch result {
+        case .failure(let refusal): context.refuse(action, refusal, reference, sessionIndex, &turn)
+        case .success(let write):
+            // Record the action now, and not when the reply is sent. The topic changes even if the client disconnects
+            // before the reply.
+            context.record(action, sessionIndex, &turn)
+            context.sessions[sessionIndex].noteWrite(write.sequence)
+            context.sessions[sessionIndex].deferReply()
+            let pending = TopicConfirmations.Write(
+                reply: reply(write.definition), topic: write, connection: connection, reference: reference,
+                removesRights: removesRights)
+            if context.topics.confirmations.isEmpty, context.peers.reachable.isEmpty {
+                acknowledge(pending, &turn)
+            } else {
+                // This loop has not applied the write yet, so `topics` still holds the previous definition.
+                let replaced = context.topics[write.definition.name]?.definition
+                context.topics.confirmations.append(pending, replacing: replaced, &turn)
+            }
+        }
+        // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that
+        // this loop has not applied yet.
+        context.deliverPending(&turn)
+    }
+
+    /// Answers the requests whose writes the peers have confirmed.
+    func confirmTopicWrites(_ turn: inout Turn) {
+        let confirmed = context.topics.confirmations.advance(
+            on: context.location.loop, context.peers, context.ledger, &turn)
+        if !confirmed.isEmpty { context.deliverPending(&turn) }
+        for write in confirmed {
+            let actual = context.ledger.definition(of: write.topic.definition.name)
+            if let refusal = context.topics.confirmations.complete(write, actual: actual) {
+                guard let sessionIndex = context.sessions.index(of: write.connection) else { continue }
+                context.sessions[sessionIndex].completeDeferredReply()
+                turn.refuse(refusal, write.connection, write.reference)
+            } else {
+                acknowledge(write, &turn)
+            }
+        }
+    }
+
+    private func acknowledge(_ write: TopicConfirmations.Write, _ turn: inout Turn) {
+        acknowledger.awaitDurability(
+            .stored, write.topic.sequence, .reply(write.reply), write.connection, write.reference, &turn)
+    }
+
+    /// Handles the result of a `.describe` effect: the statistics of a topic.
+    func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>, _ turn: inout Turn) {
+        guard case .describe(let connection, let reference, let name, let generation) = turn.removePendingRead(of: id),
+            let sessionIndex = context.sessions.index(of: connection)
+        else { return }
+        context.sessions.completeDeferredReply(of: connection)
+        switch authorizer.permitted(result, of: name, generation: generation, sessionIndex, &turn) {
+        case .success(let description):
+            turn.answer(.topic(authorizer.readable(description, sessionIndex)), connection, reference)
+        case .failure(let refusal): turn.refuse(refusal, connection, reference)
+        }
+    }
+
+    /// Continues a queued listing. Returns false if the listing must pause, in which case it is queued again.
+    func resume(_ listing: TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        var listing = listing
+        if continueListing(with: &listing, sessionIndex, &turn) { return true }
+        context.sessions[sessionIndex].reads.requeue(.list(listing))
+        turn.schedule(.listing(context.sessions[sessionIndex].connection), at: turn.now.monotonic)
+        return false
+    }
+}

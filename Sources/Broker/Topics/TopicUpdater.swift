@@ -1,0 +1,138 @@
+import Model
+
+/// Applies a record that creates, changes or deletes a topic, and updates everything that depends on the topic.
+final class TopicUpdater {
+    private let context: ShardContext
+    private let rowDeletions: RowDeleter
+    private let queries: QueryHandler
+    private let presence: PresenceHandler
+    private let groups: QueueGroupHandler
+    private let consumerHandler: ConsumerHandler
+    private let subscriptionLifecycle: SubscriptionLifecycle
+
+    init(
+        context: ShardContext, rowDeletions: RowDeleter, queries: QueryHandler, presence: PresenceHandler,
+        groups: QueueGroupHandler, consumerHandler: ConsumerHandler, subscriptionLifecycle: SubscriptionLifecycle
+    ) {
+        self.context = context
+        self.rowDeletions = rowDeletions
+        self.queries = queries
+        self.presence = presence
+        self.groups = groups
+        self.consumerHandler = consumerHandler
+        self.subscriptionLifecycle = subscriptionLifecycle
+    }
+
+    /// Applies a record's change to the definition of a topic.
+    func apply(_ transition: TopicTransition, _ turn: inout Turn) {
+        let known = context.topics[transition.name]?.definition
+        turn.countUpdates(1 + (context.topics[transition.name]?.followerCount ?? 0))
+        if let known, let after = transition.after, known.generation == after.generation {
+            return change(to: after, &turn)
+        }
+        if known != nil { end(transition.name, &turn) }
+        if let after = transition.after { create(after, heads: transition.heads, &turn) }
+    }
+
+    /// Adds a new topic. Every session with a matching wildcard follows it from its beginning.
+    private func create(_ definition: TopicDefinition, heads: Cursor, _ turn: inout Turn) {
+        let topic = context.topics.insert(definition, heads: heads)
+        groups.topicCreated(definition.name)
+        consumerHandler.updateConsumers(of: topic, isNew: true, &turn)
+        if let name = definition.name.deadLetters, let letters = context.topics.index(of: name) {
+            checkReaders(of: letters, &turn)
+        }
+        joinFollowersOfWildcards(topic, isNew: true, &turn)
+        subscriptionLifecycle.joinWaiting(topic, &turn)
+        // Announce pending departures at once. A presence member that waited for this topic may have left, or may not
+        // be allowed to read the topic. The topic's owner must not see the state of such a member.
+        presence.announceDepartures(from: definition.name, &turn)
+    }
+
+    /// Updates a topic's definition. This happens when the topic's settings change. It also happens when two nodes
+    /// create the topic concurrently, and the winning definition replaces the one that this node had.
+    ///
+    /// Sessions that lose read access stop following the topic. Sessions that gain read access start following it if
+    /// they have a matching wildcard.
+    private func change(to definition: TopicDefinition, _ turn: inout Turn) {
+        guard let topic = context.topics.index(of: definition.name),
+            let before = context.topics[ifKnown: topic]?.definition
+        else { return }
+        context.topics.redefine(topic, as: definition)
+        if before.kind != definition.kind || before.owner != definition.owner {
+            rowDeletions.tableEnded(definition.name, &turn)
+        }
+        consumerHandler.updateConsumers(of: topic, isNew: false, &turn)
+        if before.durability != definition.durability {
+            for sessionIndex in context.topics[topic].followerSessions {
+                subscriptionLifecycle.holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
+            }
+        }
+        guard
+            before.settings.permission != definition.settings.permission || before.owner != definition.owner
+                || before.groups != definition.groups || before.kind != definition.kind
+        else { return }
+        checkReaders(of: topic, &turn)
+        if let name = definition.name.deadLetters, let letters = context.topics.index(of: name) {
+            checkReaders(of: letters, &turn)
+        }
+        joinFollowersOfWildcards(topic, isNew: false, &turn)
+    }
+
+    /// Makes sessions stop following and querying a topic that they may no longer read.
+    private func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
+        for sessionIndex in context.topics[topic].followerSessions {
+            subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn)
+        }
+        guard let name = context.topics[ifKnown: topic]?.name else { return }
+        subscriptionLifecycle.checkPendingAnnouncements(in: name, &turn)
+        queries.checkAccess(to: name, &turn)
+    }
+
+    /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to it by name are notified.
+    private func end(_ name: TopicName, _ turn: inout Turn) {
+        guard let topic = context.topics.index(of: name) else { return }
+        context.topics[topic].silent = Cursor()
+        groups.topicEnded(name, &turn)
+        consumerHandler.removeConsumers(ofDeleted: name, &turn)
+        rowDeletions.tableEnded(name, &turn)
+        for sessionIndex in context.topics[topic].followerSessions {
+            let waitsForTopic = context.sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
+            if waitsForTopic == true {
+                subscriptionLifecycle.wait(for: name, sessionIndex, &turn)
+                presence.retainAfterDeletion(
+                    of: context.topics[topic].definition, context.sessions[sessionIndex].participant, &turn)
+            }
+            if waitsForTopic == false {
+                subscriptionLifecycle.endFeed(sessionIndex, topic, because: .topicUnknown(name), &turn)
+            } else {
+                subscriptionLifecycle.unfollow(sessionIndex, topic, &turn)
+            }
+        }
+        presence.topicEnded(name, &turn)
+        context.topics.remove(topic)
+        subscriptionLifecycle.checkPendingAnnouncements(in: name, &turn)
+        queries.checkAccess(to: name, &turn)
+        if let letters = name.deadLetters.flatMap({ context.topics.index(of: $0) }) { checkReaders(of: letters, &turn) }
+    }
+
+    private func joinFollowersOfWildcards(_ topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
+        guard let name = context.topics[ifKnown: topic]?.name else { return }
+        // Search for matching wildcards once for all sessions. A search for each session would cost much more than
+        // adding that session to the topic.
+        var connections: [ConnectionID] = []
+        var filters: [ConnectionID: [TopicFilter]] = [:]
+        for (filter, subscribers) in context.subscriptions.wildcards(matching: name) {
+            for connection in subscribers {
+                turn.countUpdates(1)
+                if filters[connection] == nil { connections.append(connection) }
+                filters[connection, default: []].append(filter)
+            }
+        }
+        for connection in connections {
+            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
+            subscriptionLifecycle.joinByWildcard(
+                sessionIndex, topic, matching: filters[connection] ?? [], isNew: isNew, &turn)
+        }
+    }
+}
