@@ -98,3 +98,12 @@ extension Topics {
         }
     }
 }
+
+extension ShardContext {
+    /// Opens the session of a user with the role `user`.
+    func open(_ index: UInt32, user: String) -> SessionIndex {
+        let principal = Principal(user: user, roles: ["user"])
+        return sessions.insert(
+            Session(connection: .number(index), name: "s\(index)", principal: principal, dialect: ""))
+    }
+}
