@@ -4,16 +4,17 @@ import NIOCore
 import NIOPosix
 import Synchronization
 
-/// Runs ``Membership`` apart from the control plane, and reports the results to it.
+/// Runs the gossip protocol (``Membership``) outside the control plane's thread, and reports the results to the control
+/// plane.
 ///
-/// The control plane can be busy for seconds, for example while it prepares a million topics for a new peer. Peers
-/// declare a node dead if it answers no gossip for about two seconds, so gossip must not wait for that work. The gossip
-/// thread therefore handles packets itself, and the timer has a thread of its own.
+/// The control plane can be busy for seconds, for example while it prepares a million topics for a new peer. Gossip
+/// cannot wait that long: peers declare a node dead after about two seconds without an answer. Packets are therefore
+/// handled on the gossip socket's thread, and the timer has its own thread.
 final class MembershipDriver: Sendable {
     /// If the control plane has not run for this long, it is considered stuck. The node then stops answering gossip,
     /// so that its peers declare it dead and take over its work.
     private static let stallLimit: Duration = .seconds(60)
-    /// How often the driver checks whether a stuck control plane runs again.
+    /// How often to check whether a stuck control plane has recovered.
     private static let stallCheckInterval: Duration = .seconds(1)
 
     private struct State {
@@ -107,7 +108,8 @@ final class MembershipDriver: Sendable {
         } else {
             update { membership, now, effects in membership.advance(to: now, into: &effects) }
         }
-        // The tick makes an idle control plane run, so that it does not look stuck.
+        // Wake the control plane regularly. Otherwise the stall check would mistake an idle control plane for a stuck
+        // one.
         control.post(.tick)
     }
 }

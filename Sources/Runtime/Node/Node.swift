@@ -43,7 +43,7 @@ package struct NodeFailure: Error, CustomStringConvertible {
 /// Runs a complete node. It only connects the ``Engine`` (storage and cluster) to the ``Front`` (client connections),
 /// and has no logic of its own.
 package enum Node {
-    /// How long a stopping node waits for its peers to receive everything that was sent to them.
+    /// How long a stopping node waits for its outgoing data to reach its peers.
     static let timeout: Duration = .seconds(3)
 
     /// Runs a node until SIGTERM, SIGINT or a fatal failure.
@@ -77,8 +77,8 @@ package enum Node {
         }
     }
 
-    /// Runs the node until it stops or is removed from the cluster. After a removal, the caller calls this again, and
-    /// the node gets a new id.
+    /// Runs the node until it stops or is removed from the cluster. After a removal, call this again to start a node
+    /// with a new id.
     private static func runOnce(
         _ configuration: NodeConfiguration,
         reread: @escaping @Sendable () throws(ConfigurationError) -> NodeConfiguration,
@@ -217,12 +217,11 @@ package enum Node {
         case failed(String)
         /// An operator removed the node. Its data is moved aside, and a new node starts in its place.
         case removed
-        /// An operator made the node leave, and the other members hold its data.
+        /// The node left the cluster at an operator's request, after the other members had copied its data.
         case left
     }
 
-    /// The settings for client connections. The connection limit is lowered if the limit on open files does not allow
-    /// that many connections.
+    /// The settings for client connections. Lowers the connection limit if the process cannot open enough files for it.
     private static func frontSettings(_ configuration: NodeConfiguration, _ logger: Logger) -> FrontSettings {
         var settings = FrontSettings(configuration)
         settings.drainWindow = configuration.drainWindow

@@ -9,8 +9,8 @@ package protocol NodeServices: Sendable {
     /// Registers a client event loop. Called once per loop, on that loop, before it accepts connections.
     func register(_ port: FrontPort, loop: Int) -> LoopStart
 
-    /// Tells the node that an event loop has started to wait for ``FrontPort/replicated(through:)``. The call may come
-    /// before or after the awaited records are synced to this node's disk.
+    /// Tells the node that an event loop is waiting for records to be replicated (see
+    /// ``FrontPort/replicated(through:)``). The records may or may not be on this node's disk yet.
     func replicasAreAwaited()
 
     /// Reads from the log.
@@ -37,12 +37,12 @@ package protocol NodeServices: Sendable {
     /// typing. Every loop receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
-    /// Calls `confirmed` when every reachable member has acknowledged the subscription and presence changes that were
-    /// announced so far.
+    /// Calls `confirmed` when every reachable member has acknowledged all earlier subscription and presence changes.
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void)
 
-    /// Sends a message to an event loop of this node or a peer. It arrives at ``FrontPort/deliver(_:)``. If it cannot
-    /// be sent, the sender gets it back through ``FrontPort/returnUndelivered(_:)``.
+    /// Sends a message to an event loop on this node or on a peer. The target loop receives it in
+    /// ``FrontPort/deliver(_:)``. A message that cannot be sent goes back to the sender's
+    /// ``FrontPort/returnUndelivered(_:)``.
     func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
 
     /// Calls `done` when the control plane has processed all earlier calls of ``send(_:to:loop:from:)``. It does not
@@ -143,8 +143,8 @@ package struct NodeIdentity: Sendable, Equatable {
     }
 }
 
-/// The initial state of a client event loop. It is a consistent snapshot that reflects all records up to the local
-/// sequence number `deliveredThrough`. All later records arrive in the loop's mailbox.
+/// The initial state of a client event loop: a consistent snapshot of the node after the record with the local sequence
+/// number `deliveredThrough`. The loop receives later records in its mailbox.
 package struct LoopStart {
     package let ledger: any Ledger
     package let location: ShardLocation

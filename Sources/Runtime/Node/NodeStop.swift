@@ -11,8 +11,8 @@ struct NodeStop {
     let group: MultiThreadedEventLoopGroup
     let logger: Logger
 
-    /// How long to wait for pending HTTP responses. It is long enough that a publish can either get its `stored` or
-    /// `replicated` ack, or time out.
+    /// How long to wait for pending HTTP responses. This gives a pending publish enough time to be acknowledged or to
+    /// time out.
     private static let answerLimit: Duration = .seconds(6)
     /// How long to wait for webhook requests that are in flight.
     private static let webhookLimit: Duration = .seconds(2)
@@ -51,8 +51,8 @@ struct NodeStop {
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // Wait for acknowledgements even if this node has no clients left. Queue group members on other nodes may still
-        // owe acknowledgements for messages that this node delivered to them.
+        // Wait for acknowledgements even if this node has no clients left, because it may have delivered queue group
+        // messages to clients on other nodes.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Some clients ignore the close frame, so limit how long to wait for them.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

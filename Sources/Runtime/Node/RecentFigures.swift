@@ -12,7 +12,7 @@ package struct RecentFigures: Sendable {
     /// Average rates per second in the interval that ends at ``time``.
     package struct Sample: Sendable, Equatable {
         package let time: WallTime
-        /// Messages per second that reached this node, no matter on which node they were published.
+        /// Messages per second that this node received, from its own clients or from peers.
         package let published: Double
         /// Messages per second that this node delivered to its subscribers.
         package let delivered: Double
@@ -30,8 +30,8 @@ package struct RecentFigures: Sendable {
     /// Whether it is time for the next sample.
     package func isDue(at now: MonotonicTime) -> Bool { last.map { now - $0.at >= Self.interval } ?? true }
 
-    /// Adds a sample. `published` and `delivered` are running totals, and rates are computed from the change since the
-    /// previous call. So the first call only stores the totals and adds no sample.
+    /// Adds a sample. `published` and `delivered` are running totals. A rate needs two totals, so the first call adds
+    /// no sample.
     package mutating func add(published: UInt64, delivered: UInt64, connections: Int, at now: Now) {
         defer { last = (now.monotonic, published, delivered) }
         guard let last, now.monotonic > last.at else { return }

@@ -4,7 +4,7 @@ import NIOSSL
 
 /// Applies a changed configuration while the node runs (SIGHUP). If any part is invalid, nothing is applied.
 struct Reload: Sendable {
-    /// The configuration at startup. Each reload compares the new configuration with it, and lists the changes that
+    /// The configuration at startup. A reload compares the new configuration with this one to find the changes that
     /// need a restart.
     let started: NodeConfiguration
     /// Reads flags, environment and configuration file again.
@@ -14,12 +14,11 @@ struct Reload: Sendable {
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>
-    /// The users file that limits the rights of schedules.
+    /// The current users file, which limits the rights that schedules run with.
     let users: InUse<UserFile>
     let logger: Logger
 
-    /// The settings that can be changed without a restart. Roles can also be changed this way. Any other change needs a
-    /// restart.
+    /// The settings that can change without a restart, in addition to roles.
     static let reloadable: Set<SettingKey> = [
         .tlsCertificateFile, .tlsKeyFile, .tlsClientCAFile, .tlsClientAuth, .tlsMinVersion, .authSecretFile,
         .authKeyFiles, .usersFile, .anonymous, .tokenRole, .tokenAudience, .tokenIssuer, .origins, .hosts, .loginHours,

@@ -4,7 +4,7 @@ import Journal
 import Model
 import Synchronization
 
-/// The two queues that receive every record that the node sequences: the log thread's and the control plane's.
+/// The input queues of the log thread and the control plane. Every new record goes to both.
 package protocol RecordQueues: Sendable {
     /// Whether the write backlog is within its limit.
     var hasRoom: Bool { get }
@@ -33,10 +33,10 @@ package final class SharedLedger: Sendable {
     private let restart: UInt64
     /// The oldest version of the inter-node wire format that a live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
-    /// See ``Ledger/lastTopicChange``. It is atomic so that event loops, which read it for every input, need no lock.
+    /// See ``Ledger/lastTopicChange``. Event loops read it for every input, so it is atomic and needs no lock.
     let lastTopicChange = Atomic<UInt64>(0)
-    /// False if no event loop has a backlog of topic changes. The loops check for a backlog on every request, and this
-    /// flag lets them skip the lock when there is none.
+    /// Lets event loops check for a backlog of topic changes without taking the lock. They check on every request. If
+    /// this is false, no loop has a backlog.
     private let mayHaveTopicChangeBacklog = Atomic(false)
 
     private struct State {
@@ -46,12 +46,11 @@ package final class SharedLedger: Sendable {
         var trouble: String?
         /// Whether topics can still be deleted despite the disk problem, to free space.
         var takesDeletions = false
-        /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster; nil
-        /// otherwise.
+        /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
     }
 
-    /// - Parameter queues: receive every batch, in the order of local sequence numbers.
+    /// - Parameter queues: the queues that receive every batch of records, in sequence order.
     package init(
         sequencer: Sequencer, loops: Int, clock: @escaping @Sendable () -> WallTime, queues: any RecordQueues
     ) {
@@ -86,7 +85,7 @@ package final class SharedLedger: Sendable {
     /// Makes this node refuse new topics and rows from its clients, or accept them again.
     func setShortOfMemory(_ isShort: Bool) { state.withLock { $0.sequencer.isShortOfMemory = isShort } }
 
-    /// Sets which topics refuse new messages from this node's clients because the log's index is out of memory.
+    /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
     func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
 
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
@@ -138,8 +137,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Returns an event loop's initial state, which includes a snapshot of the topics. In the same atomic step, it
-    /// empties the loop's mailbox, because the snapshot already reflects the records that were waiting there.
+    /// Returns an event loop's initial state and empties its mailbox, in one atomic step. The returned state already
+    /// reflects the records that were in the mailbox.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -221,8 +220,8 @@ package final class LoopLedger: Ledger, Sendable {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
-        // If no publisher is waiting for a sync, deliver the messages first and wake the log thread afterwards.
-        // Otherwise the log thread could take this event loop's CPU core and delay the deliveries.
+        // If no publisher is waiting for a disk sync, wake the log thread only after the messages are delivered. If
+        // woken now, it could take this event loop's CPU core and delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
@@ -321,8 +320,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     private let skipped: @Sendable (AbsentRange) -> Void
     package let origin: Origin
 
-    /// - Parameter skipped: called for each range of records that is skipped because no node has it any more. The
-    ///   closure informs the log.
+    /// - Parameter skipped: tells the log about a range of records that no node has any more.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped
@@ -371,8 +369,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, tree) = (registry, FilterTree(filters))
-        // Look up exact names directly instead of scanning all topics. Exact names are common here: a subscription to a
-        // topic that does not exist yet is announced as a filter without wildcards.
+        // If no filter has a wildcard, look up the names instead of scanning all topics. This case is common: it occurs
+        // when a client subscribes to a topic that does not exist yet.
         let names = filters.compactMap(\.exact)
         // Do not use `liveTopics`: it sorts all topics, which can block the control plane for seconds.
         let candidates: [TopicDefinition] =

@@ -12,8 +12,8 @@ struct PusherEndpoint: Sendable {
 
     /// The API lists the users of a presence channel only if the channel has at most this many connections.
     ///
-    /// The number is twice the limit on a channel's subscribers. This leaves a margin, because a channel can exceed
-    /// that limit when clients subscribe on several nodes at the same time.
+    /// This is twice a channel's subscriber limit, because clients that subscribe on several nodes at the same time can
+    /// exceed that limit.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {
@@ -91,8 +91,7 @@ struct PusherEndpoint: Sendable {
             }
             return PusherResponses.users(list)
         case .terminate(let user):
-            // The broker's name for this user includes the app's id, so the instruction cannot affect the users of
-            // another app.
+            // The principal's name includes the app's id, so users of other apps are not affected.
             let instruction = UserInstruction(user: app.principal(of: user).user, dialect: "Pusher", payload: [])
             let principal = Principal(user: app.principal(for: []).user, roles: [AccessPolicy.admin])
             try await run([.instruct(instruction)], as: principal, context)
@@ -109,9 +108,8 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // The counts must include every subscription that this node has confirmed, so the event loop must first process
-        // all pending presence events. To wait for that, send a dummy presence query: its answer is queued behind those
-        // events.
+        // Wait until the event loop has processed all pending presence events, so that the counts include every
+        // confirmed subscription. A dummy presence query does this, because its answer is queued behind those events.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

@@ -11,7 +11,7 @@ struct WebhookClient: Sendable {
     /// The TLS context; nil for plain HTTP.
     private let security: NIOSSLContext?
 
-    /// The timeout for connecting, and also the timeout for receiving the response head once connected.
+    /// The timeout for connecting. The same timeout then applies to receiving the response headers.
     private static let timeout = TimeAmount.seconds(10)
 
     enum Failure: Error, CustomStringConvertible {

@@ -13,8 +13,7 @@ final class WebhookDriver {
     private let logger: Logger
     private var ticking: RepeatedTask?
 
-    /// The interval at which the driver sends the webhook events that are due. Events that become due in the same
-    /// interval are sent together.
+    /// How often pending webhook events are sent. Events that become due in the same interval are sent together.
     private static let tick = TimeAmount.milliseconds(100)
 
     /// Creates a client for each app that has a webhook. Reads the trusted certificates from disk.

@@ -6,7 +6,8 @@ struct MessageBatch {
     /// A batch is full once it has at least this many bytes.
     static let fullSize = 256 << 10
 
-    /// Both processes run the same program, so the header is copied byte for byte. It has no padding.
+    /// The fixed-size start of a message. The node and the worker run the same program, so they copy this struct as raw
+    /// bytes. It has no padding.
     private struct Header {
         let time: HybridTime
         let offset: UInt64

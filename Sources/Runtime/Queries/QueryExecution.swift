@@ -35,7 +35,7 @@ final class QueryExecution {
             assignment.topics.append(try reader.summary())
         }
         self.readers = readers
-        // A row can grow to three times its size when invalid UTF-8 is repaired.
+        // Allow frames that are larger than a row: repairing invalid UTF-8 can triple a row's size.
         process = try WorkerProcess(frameLimit: 4 * service.settings.rowBytes)
         try send(assignment.encoded)
     }
@@ -113,8 +113,8 @@ final class QueryExecution {
         for reader in readers { try reader.recordProgress() }
     }
 
-    /// Throws if the worker exited while it was waiting for the node. A waiting worker sends nothing, so a readable
-    /// socket means that the worker has failed.
+    /// Throws if an idle worker has exited. An idle worker sends nothing, so its socket becomes readable only if it has
+    /// failed.
     func checkWorker() throws(QueryStop) {
         if process.socket.isReadable { throw workerFailure(process.stop()) }
     }

@@ -15,11 +15,11 @@ enum QueryStop: Error, Sendable {
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
-    /// The node's row limit for one pass, that is, one execution of the statement. Only a live query has several
-    /// passes: it runs again when new messages arrive.
+    /// The node's row limit for one execution of the statement (a "pass"). A live query executes its statement again
+    /// when new messages arrive; other queries execute it once.
     private let passRowLimit: Int
     private let isCancelled = Atomic(false)
-    /// 0 until the query exceeds a time limit; then that limit, in milliseconds.
+    /// The time limit that the query has exceeded, in milliseconds; 0 if none.
     private let exceededTime = Atomic<Int64>(0)
     /// Used only by the thread that runs the query.
     var figures = QueryFigures()
@@ -60,8 +60,7 @@ final class QueryGuard: @unchecked Sendable {
 
     func resetPassRows() { passRows = 0 }
 
-    /// The number of rows that the limits still allow, plus one. If the query produces that extra row, it has exceeded
-    /// a limit.
+    /// How many more rows it takes to exceed a row limit, that is, the remaining allowance plus one.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

@@ -14,10 +14,10 @@ import Synchronization
 final class QueryJob: QueryHandle, @unchecked Sendable {
     /// The time after which collected rows are sent even if they do not fill a chunk: 200 ms.
     private static let flushDelay: Duration = .milliseconds(200)
-    /// The maximum number of result rows that a live query keeps in order to detect changes in its next result.
+    /// The maximum number of result rows that a live query keeps for comparison with its next result.
     private static let rememberedRows = 10_000
-    /// A result row is large if its JSON exceeds this size: 2 MiB. Only large rows count towards the query's memory
-    /// limit. The memory of smaller rows is already bounded by the chunk size.
+    /// Result rows whose JSON is larger than this (2 MiB) count towards the query's memory limit. Smaller rows do not
+    /// count, because the chunk size already limits their memory.
     private static let largeRowBytes = 2 << 20
 
     private let task: QueryTask
@@ -40,19 +40,18 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         var timer: Scheduled<Void>?
         /// Ends the query if one pass (one execution of the statement) exceeds the node's time limit.
         var passTimer: Scheduled<Void>?
-        /// Whether a timer will make a live query look for new messages.
+        /// Whether a live query's next check for new messages is already scheduled.
         var hasCheckTimer = false
     }
 
     // The properties below need no lock: only the thread that currently runs the query uses them.
     private var execution: QueryExecution?
-    /// `reported` holds the unprocessed rows from the worker's last report. `workerState` is the state that the worker
-    /// reached after producing those rows.
+    /// The rows from the worker's last report that are not processed yet.
     private var reported: ArraySlice<QueryRow> = []
     private var workerState = WorkerReport.State.running
     private var rows: [QueryRow] = []
     private var bytes = 0
-    /// The memory that is reserved for the large rows in `rows`, and for those in the chunk that was sent last.
+    /// The bytes reserved for large rows: `collected` for those not yet sent, and `sent` for those in the last chunk.
     private var largeRowMemory = (collected: 0, sent: 0)
     /// The size of all column names as JSON. Some protocols repeat the names in every row.
     private lazy var nameBytes = execution?.shape?.nameBytes ?? 0
@@ -227,8 +226,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
-    /// A row's estimated size includes its column names, except for this many bytes of each name. For example, a name
-    /// of 40 bytes adds 8.
+    /// When a row's size is estimated, the first 32 bytes of each column name are not counted.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -258,8 +256,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         largeRowMemory.collected += 2 * jsonSize
     }
 
-    /// Reserves memory for a result row that a live query keeps. The query compares the kept rows with its next result,
-    /// to find out which rows have changed.
+    /// Reserves memory for a result row that a live query keeps for comparison with its next result.
     private func remember(_ row: QueryRow, _ size: Int) throws(QueryStop) {
         guard current.counts.count < Self.rememberedRows else {
             throw .refusal(
@@ -349,8 +346,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
-        // Start a timer only if none is pending. `resume()` also reaches this code, and each call would otherwise start
-        // another endless series of timers.
+        // Start a timer only if none is pending. Each timer schedules the next one, so without this check every call of
+        // `resume()` would add another repeating timer.
         guard !control.withLock({ exchange(&$0.hasCheckTimer, with: true) }) else { return }
         _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in
             self?.control.withLock { $0.hasCheckTimer = false }
@@ -360,8 +357,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 }
 
 extension ResultShape {
-    /// The maximum of ``nameBytes``: 1 MiB. Even a short statement can reach this limit, because each `*` adds the
-    /// names of all columns to the result again.
+    /// The limit on the total size of a result's column names: 1 MiB. Even a short statement can reach it, because each
+    /// `*` expands to all columns.
     static let nameByteLimit = 1 << 20
 
     /// The size of all column names as JSON.

@@ -35,8 +35,10 @@ package final class QueryService: Sendable {
     /// The number of active queries.
     package var count: Int { state.withLock { $0.open.count } }
 
-    /// The number of active queries for the public metrics. Scheduled queries are left out, because a schedule can keep
-    /// running after its creator loses access to the data. The query's duration could then leak facts about that data.
+    /// The number of active queries, as reported in the public metrics.
+    ///
+    /// Scheduled queries are not counted. A schedule can still run after its creator has lost access to the data, and
+    /// the creator could learn about that data by watching how long the query takes.
     var countOfClients: Int { state.withLock { $0.open.values.count(where: { !$0.isOfSchedule }) } }
 
     func run(
@@ -79,8 +81,8 @@ package final class QueryService: Sendable {
         }
     }
 
-    /// Stops all active queries without further replies. Returns false if any query is still running after
-    /// `stopTimeout`. Such a query ends when the process exits.
+    /// Stops all active queries without further replies. Returns false if a query is still running after `stopTimeout`;
+    /// that query is left to run until the process exits.
     package func close() async -> Bool {
         for job in state.withLock({ Array($0.open.values) }) { job.cancel() }
         let deadline = LinkClock.now() + settings.stopTimeout

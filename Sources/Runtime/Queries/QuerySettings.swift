@@ -12,8 +12,8 @@ package struct QuerySettings: Sendable {
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
-    /// The maximum number of active queries per user. Anonymous clients with the same address count as one user. The
-    /// limit is a quarter of `queries`. It is at least 4, because one connection alone may run 4 queries at once.
+    /// The maximum number of active queries per user: a quarter of `queries`, but at least 4, which is the limit for
+    /// one connection. Anonymous clients with the same address count as one user.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2
@@ -25,9 +25,10 @@ package struct QuerySettings: Sendable {
     /// The maximum memory of one query. Default 64 MiB.
     package var memoryPerQuery = 64 << 20
     /// The maximum size of a single value, and of a row inside SQLite (for example, during a sort). Default 2 MiB,
-    /// which fits a message of the largest configurable size plus the other columns.
+    /// which is enough for the largest possible message and its other columns.
     ///
-    /// A worker cannot pause while SQLite processes one value, so this size also limits how long it keeps its turn.
+    /// This size also limits how long one query can delay others, because a query cannot pause in the middle of a
+    /// value.
     package var valueBytes = 2 << 20
     /// The maximum size of a row in the result. Default 8 MiB.
     package var rowBytes = 8 << 20

@@ -10,7 +10,7 @@ package struct QuerySource: Sendable {
     /// arrival.
     let sequence: @Sendable () -> UInt64
 
-    /// How often a thread checks whether its query must stop while it waits for the log: every 50 ms.
+    /// While a query waits for the log, it checks this often whether it must stop: every 50 ms.
     private static let timeout = 0.05
 
     /// Finds the locations of messages on disk. Throws if the log is closed.

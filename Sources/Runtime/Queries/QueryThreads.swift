@@ -5,7 +5,7 @@ import Synchronization
 
 /// A thread pool for queries. It starts threads on demand, so that one query does not block another.
 ///
-/// The threads never end, because the system would then kill the workers that they have started.
+/// The threads never exit. When a thread exits, Linux kills the worker processes that it started (`PR_SET_PDEATHSIG`).
 final class QueryThreads: Sendable {
     /// The maximum number of threads, chosen to match the default limit on active queries. When all threads are busy,
     /// further work is queued.
@@ -45,14 +45,13 @@ final class QueryThreads: Sendable {
 
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
-/// A query needs a *turn* (a time slice) to run. The query can hand its turn to a waiting query whenever its worker
-/// reports, and after each MiB that the node reads for it. If neither happens in time, the next query starts anyway,
-/// and both run at the same time.
+/// A query needs a *turn* (a time slice) to run. It can give up its turn only at certain points: when its worker
+/// process sends a report, and after each MiB of messages read. If it takes too long to reach such a point, the next
+/// query starts anyway.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// The maximum time that other queries wait for a running query to give up its turn. After this time, the next
-    /// query starts anyway.
+    /// How long a waiting query waits for a running query to yield. After this time, it starts anyway.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
@@ -129,8 +128,8 @@ final class QueryTurns: Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The serial number of the most recent turn (time slice) given to any of this owner's queries. The owner with the
-    /// lowest number has waited longest, and gets the next turn.
+    /// When one of this owner's queries last got a time slice, as a serial number. The owner with the lowest number has
+    /// waited longest and goes next.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

@@ -2,10 +2,10 @@ import Broker
 import Journal
 import Model
 
-/// Reads one topic for a query's worker. It runs in the node, and decides which messages the worker gets.
+/// Reads one topic on behalf of a query's worker process. It runs in the node process, and decides which messages the
+/// worker gets.
 ///
-/// Messages are ordered by time. If messages have the same time, the identity of the node process that wrote each one
-/// breaks the tie.
+/// Messages are ordered by time, and then by the id of the node process that wrote them.
 final class QueryTopicReader {
     private let definition: TopicDefinition
     /// The index of the topic in the query's statistics.
@@ -14,8 +14,8 @@ final class QueryTopicReader {
     private let viewer: Principal?
     private let source: QuerySource
     private let guardian: QueryGuard
-    /// The range of messages that the query sees. It starts after the cursor `base`, and ends at the local sequence
-    /// number `through`. The range does not grow while the statement is being executed.
+    /// The query sees the messages after this cursor, up to the local sequence number `through`. This range does not
+    /// grow while the statement is being executed.
     private var base = Cursor()
     private var through: UInt64
     /// The cursor up to which a live query has read.
@@ -33,8 +33,8 @@ final class QueryTopicReader {
         if let newest = task.query.newest { base = try start(ofLast: newest) }
     }
 
-    /// The topic's name and its number of messages, for SQLite's planner. If the topic may have rows that the user must
-    /// not see, the number is rounded up to a power of two, so that it does not reveal their exact count.
+    /// The topic's name and message count, for SQLite's planner. If some rows may be hidden from the user, the count is
+    /// rounded up to a power of two, so that the user cannot work out how many are hidden.
     func summary() throws(QueryStop) -> (name: String, size: Int) {
         let page = try survey(Cursor(), through: through, limit: 0)
         let rounded = 1 << (Int.bitWidth - page.total.leadingZeroBitCount)
@@ -111,8 +111,8 @@ final class QueryTopicReader {
         if bytes[slices.payload].elementsEqual("null".utf8) { return false }
         guard let viewer else { return true }
         var reader = ByteReader(Array(bytes[range])[...])
-        // If the row's list of readers cannot be decoded, hide the row. This does not affect users who may read all
-        // rows: for them, `viewer` is nil.
+        // If the row's list of readers cannot be decoded, hide the row. Users who may read all rows still see it,
+        // because they were handled above.
         guard let row = try? RowVersion.decode(from: &reader) else { return false }
         return row.readers?.include(viewer) ?? true
     }
@@ -130,8 +130,8 @@ final class QueryTopicReader {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // While the disk rejects writes, the log omits unwritten records, so the page can end before `through`. End
-        // this execution at the same point. Otherwise `recordProgress` could mark the omitted messages as read.
+        // While the disk rejects writes, the log leaves out the records that it could not write, so the page can end
+        // before `through`. Lower `through` to match. Otherwise a live query could treat those records as already read.
         if page.through < through { self.through = min(self.through, page.through) }
         // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
         // reveal their number, so report 0.

@@ -2,9 +2,10 @@ import Broker
 import JSON
 import Model
 
-// The messages between a node and a query's worker. Both run the same program file, so the format has no version.
+// The messages between a node and a query's worker. The format has no version, because both processes run the same
+// executable.
 
-/// A message from a worker. The node does not trust it, because a query may have taken control of the worker.
+/// A message from a worker. The node does not trust it, because a malicious query may have compromised the worker.
 package enum WorkerMessage {
     /// The node answers with a ``MessageBatch``.
     case read(BatchRequest)
@@ -37,7 +38,8 @@ package struct ResultShape {
 package struct WorkerReport {
     enum State {
         case running
-        /// The statement has returned its last row. If the node answers, the worker executes the statement again.
+        /// The statement has returned its last row. The worker waits, and executes the statement again if the node
+        /// answers.
         case passEnded
         /// The query has read more than this number of bytes.
         case readLimit(Int)
@@ -56,7 +58,8 @@ package struct WorkerReport {
     let state: State
 }
 
-/// Lets a worker continue. It must report as soon as it has this many rows, or rows with this many bytes.
+/// Permission for a worker to continue. The worker must report again as soon as it has produced this many rows or
+/// bytes.
 struct RowAllowance {
     static let largest = RowAllowance(rows: 1_000, bytes: 1 << 20)
 
@@ -78,7 +81,8 @@ package struct BatchRequest {
         case after(Cursor)
     }
 
-    /// The index of the topic in the assignment. A worker has no way to name other topics.
+    /// The topic to read, as an index into the worker's assigned topics. This keeps the worker from requesting any
+    /// other topic.
     let topic: Int
     var start: Start
     let from: WallTime?
@@ -232,8 +236,8 @@ extension ResultShape {
     private static let takenLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // Encode only the names that each column adds to `taken`. This is enough because the set never shrinks from one
-    // column to the next, and it grows at most once per topic. Key columns do not use the set.
+    // Each column's `taken` set contains the previous column's set, so only the added names are encoded. The set grows
+    // at most once per topic. Key columns do not use it.
     fileprivate func encode(into writer: inout ByteWriter) {
         var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in

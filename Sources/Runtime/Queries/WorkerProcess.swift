@@ -2,12 +2,11 @@ import Broker
 import CSandbox
 import Glibc
 
-/// The child process that runs one query. It is killed when this object is released, and when the node dies.
-///
-/// The system also kills the process when the thread that started it ends, so start it only on ``QueryThreads``.
+/// The child process that runs one query. It is killed when this object is released, when the node dies, or when the
+/// thread that started it exits. Start it only on ``QueryThreads``, whose threads never exit.
 final class WorkerProcess {
     let socket: WorkerSocket
-    /// Nil after the process has been reaped, because the system can then give its id to another process.
+    /// The process id. It is set to nil once the process is reaped, because the system may then reuse the id.
     private var id: pid_t?
 
     /// How long one system call waits for the worker: 50 ms. The node then checks whether the query must stop.
@@ -29,8 +28,8 @@ final class WorkerProcess {
         for option in [SO_RCVTIMEO, SO_SNDTIMEO] {
             setsockopt(ends[0], SOL_SOCKET, option, &timeout, socklen_t(MemoryLayout<timeval>.size))
         }
-        // Restore the default handling of SIGCHLD, because the node may have inherited "ignore" from its parent. The
-        // system would then reap workers by itself, and `stop` could kill an unrelated process that reuses the id.
+        // Reset SIGCHLD to its default, in case the node's parent set it to "ignore". With "ignore", the system reaps
+        // workers automatically, so `stop` could kill an unrelated process that has reused a worker's id.
         signal(SIGCHLD, SIG_DFL)
         let variables = Self.inheritedVariables.compactMap { name in
             getenv(name).map { "\(name)=\(String(cString: $0))" }

@@ -63,8 +63,8 @@ final class ScheduleRunner: Sendable {
         }
     }
 
-    /// Returns a copy of `firing` in which the schedule's creator keeps only the roles and groups that the users file
-    /// still grants. Nothing is removed from an admin, or from a user who is not in the file.
+    /// Returns a copy of `firing` without the roles and groups that the schedule's creator has since lost in the users
+    /// file. Admins, and users who are not in the file, keep all their rights.
     private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
         let stored = firing.schedule
         let schedule = Schedule(
@@ -76,8 +76,8 @@ final class ScheduleRunner: Sendable {
     private func fire(_ firing: Scheduler.Firing) async {
         let before = generations(of: firing.schedule)
         var outcome = await attempt(firing)
-        // After a temporary failure, retry until `Scheduler.misfireWindow` has passed since the scheduled time. The
-        // message has an id, so retries cannot publish it twice.
+        // Retry temporary failures for up to `Scheduler.misfireWindow` after the scheduled time. The message has an id,
+        // so retries cannot publish it twice.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isRetried,
             engine.settings.clock().wall < firing.due + Scheduler.misfireWindow
         {
@@ -94,8 +94,8 @@ final class ScheduleRunner: Sendable {
                     "schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(refusal.sentence)",
                 ])
         }
-        // If a topic was deleted and created again during the run, the run may have used either the old topic or the
-        // new one. Record the generation as 0, which means unknown.
+        // If a topic was deleted and recreated while the schedule ran, it is unclear which version of the topic was
+        // used. Record its generation as 0 (unknown).
         outcome.generations = zip(before, generations(of: firing.schedule)).map { $0 == $1 ? $0 : 0 }
         await publishResult(firing, outcome, on: port)
     }
@@ -120,8 +120,8 @@ final class ScheduleRunner: Sendable {
     private struct Outcome {
         var rows: UInt64 = 0
         var refusal: Refusal?
-        /// The generation of each topic that the run used. A generation increases when its topic is deleted and created
-        /// again.
+        /// The generation of each topic that the schedule used. Deleting and recreating a topic increases its
+        /// generation.
         var generations: [UInt32] = []
     }
 
@@ -178,7 +178,7 @@ final class ScheduleRunner: Sendable {
                 name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),
                 permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
             let reply = await port.perform(.createTopic(create), as: system)
-            // `topicExists` is no error: another scheduled run may have just created the topic.
+            // Ignore `topicExists`: another schedule may have just created the topic.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
         var publish = Command.Publish(

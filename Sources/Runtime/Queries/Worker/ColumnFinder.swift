@@ -10,9 +10,9 @@ import Model
 /// 2. If SQLite reports a missing column, search all messages for that field.
 /// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
-    /// Limits for the "unknown field" error. `listed` is the maximum number of known fields that the error lists.
-    /// `longestName` is the longest unknown name, in bytes, for which the error suggests a correction.
+    /// The maximum number of known fields that an "unknown field" error lists.
     private static let listed = 12
+    /// An "unknown field" error suggests a correction only for names of at most this many bytes.
     private static let longestName = 100
 
     private let tables: [TopicTable]
@@ -59,8 +59,8 @@ struct ColumnFinder {
     /// Declares the referenced field as a column of each topic that has the field. Returns false if the field was not
     /// found.
     ///
-    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. If so, the statement does not
-    ///   define the name, so it can only be a message field.
+    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. That rules out an alias, so
+    ///   the name can only be a message field.
     private mutating func add(_ reference: SQLStatement.Reference, isMissing: Bool) throws(QueryStop) -> Bool {
         let owners = owners(of: reference)
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
@@ -108,9 +108,8 @@ struct ColumnFinder {
 
     /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
-        // SQLite may report the name with its table in front, as in `orders.total`, so match only the end of the name.
-        // Compare bytes, not characters: `hasSuffix` takes quadratic time on a hostile name, such as a long run of flag
-        // emojis.
+        // Match the end of the name, because SQLite may add the table, as in `orders.total`. Compare bytes: `hasSuffix`
+        // compares characters, which takes quadratic time on input such as many flag emojis in a row.
         let backwards = ("." + name).utf8.reversed()
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))

@@ -4,7 +4,7 @@ import JSON
 /// each row of the other table.
 struct LookupIndex {
     private var rows: [MessageRow] = []
-    /// Hash chains. `firsts` maps a hash to its first row. `nexts` maps a row to the next row with the same hash, or
+    /// Maps a hash to the first row with that hash. `nexts` links each row to the next one with the same hash, or to
     /// −1.
     private var firsts: [Int: Int32] = [:]
     private var nexts: [Int32] = []

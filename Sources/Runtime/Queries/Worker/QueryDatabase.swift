@@ -50,10 +50,10 @@ final class QueryDatabase {
             }, Unmanaged.passUnretained(self).toOpaque())
     }
 
-    /// SQLite's in-memory file system, which holds temporary tables and sort data.
+    /// The name of SQLite's in-memory file system, which holds temporary tables and sort data.
     ///
-    /// Without a file system, SQLite sorts all data in one step that cannot be interrupted. With a file system, it
-    /// sorts in blocks of 1 MiB (vdbesort.c), so a query can give up its turn during a sort.
+    /// With a file system, SQLite sorts in blocks of 1 MiB (vdbesort.c), and the query can pause between blocks.
+    /// Without one, the whole sort is a single step that cannot be interrupted.
     private static let fileSystem = "memdb"
 
     /// Decides what a statement may do (SQLite's authorizer callback). A statement may read the query's topics and the
@@ -65,8 +65,8 @@ final class QueryDatabase {
         case SQLITE_SELECT, SQLITE_RECURSIVE: return true
         case SQLITE_READ:
             let table = first.map { String(cString: $0) } ?? ""
-            // `second` is the column name. An empty name means that the statement only counts rows. `table` may then be
-            // an alias, so it cannot be checked.
+            // Allow reads with an empty column name (`second`), which only count rows. The table name cannot be checked
+            // for these, because it may be an alias.
             if second.map({ $0.pointee == 0 }) ?? true { return true }
             let isTopic = schema.map { String(cString: $0) } == "temp" && !table.hasPrefix("sqlite_")
             if isTopic || table == "json_each" || table == "json_tree" { return true }
@@ -99,7 +99,7 @@ final class QueryDatabase {
         ] as [(CInt, CInt)] { sqlite3_limit(handle, limit, value) }
     }
 
-    /// Lets the query report to the node every few thousand SQLite instructions.
+    /// Makes the query report its progress to the node every few thousand SQLite instructions.
     private func watchProgress() {
         sqlite3_progress_handler(
             handle, Self.progressInterval,

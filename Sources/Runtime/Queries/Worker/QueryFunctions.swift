@@ -3,12 +3,11 @@ import Glibc
 
 /// The functions that queries can call, including replacements for some of SQLite's.
 ///
-/// A worker cannot give up its turn during a call of a built-in function. Such a function is therefore allowed only if
-/// its running time is linear in the size of its arguments.
+/// A query cannot pause inside one of SQLite's built-in functions, so only those that run in linear time are allowed.
 ///
 /// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for texts of a megabyte.
 ///   Roost replaces them with interruptible versions that give the same results.
-/// - `json_patch` is just as slow, and is not available.
+/// - `json_patch` also takes quadratic time, and is not available.
 /// - `json_set` and `json_insert` are not available, because they overflow the stack for long paths.
 /// - Functions of newer SQLite versions are not available until their running time has been measured.
 enum QueryFunctions {
@@ -59,7 +58,7 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Counts processed text, so that the query can give up its turn during a long call.
+    /// Reports the work done so far, so that a long function call can pause and let other queries run.
     private static func step(_ context: OpaquePointer?, _ work: Int) {
         Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef {
             $0.progress.step(work)
@@ -92,8 +91,8 @@ enum QueryFunctions {
     private static func characterIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int
     {
         guard let first = part.first else { return 1 }
-        // A match must start at a character boundary. If `part` starts with a UTF-8 continuation byte, the only
-        // boundary at which it can match is the very start of `whole`.
+        // A match must start at a character boundary. A UTF-8 continuation byte never starts a character, unless it is
+        // the first byte of the text.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
         let found = roost_find(whole.baseAddress, whole.count, part.baseAddress, part.count)
         guard found > 0 else { return found + 1 }
@@ -275,8 +274,8 @@ struct TextPattern {
     /// - Parameter onProgress: called regularly with the amount of work done since the last call.
     func matches(_ text: UnsafeBufferPointer<UInt8>, onProgress: (Int) -> Void) -> Bool {
         var (byteIndex, position) = (0, 0)
-        /// Where to resume after a mismatch: `byteIndex` is just after the pattern's most recent `%`, and `position` is
-        /// the place in the text.
+        /// Where to resume after a mismatch. `byteIndex` points into the pattern, just after the most recent `%`.
+        /// `position` points into the text.
         var retry: (byteIndex: Int, position: Int)?
         var steps = 0
         while true {

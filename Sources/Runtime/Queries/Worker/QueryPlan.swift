@@ -14,7 +14,7 @@ final class QueryPlan {
     let isIncremental: Bool
     private let database: QueryDatabase
     private let rowBytes: Int
-    /// For each result column, the table and column that it is read from; nil if the result column is computed.
+    /// For each result column, its source table and column; nil for a computed column.
     private let origins: [(table: Int, column: Int)?]
     private let asksForMessages: Bool
     private let isCompound: Bool
@@ -117,8 +117,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names that earlier columns of the row already use. A column that holds a whole message uses the
-        /// names of all the message's top-level fields.
+        /// The top-level field names of the messages in earlier columns. A column of whole messages contributes all its
+        /// field names.
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -127,9 +127,8 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Collect this message's field names, because later columns may use the same names, as in a join.
-                    // Skip this if the row has only two columns: they are the key and the message, so no column
-                    // follows.
+                    // Collect this message's field names to detect clashes with later columns, as in a join. If the row
+                    // consists of just the key and the message, there are no later columns.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -157,8 +156,8 @@ final class QueryPlan {
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, one result column can mix values from several topics, so the original
-        // types are unknown and cannot be restored. The key and message columns that `*` selects are the exception.
+        // Do not restore types in a compound query such as `UNION`, where one column can mix values from several
+        // topics. The key and message columns selected by `*` are still restored.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

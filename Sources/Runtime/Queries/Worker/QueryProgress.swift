@@ -64,7 +64,8 @@ final class QueryProgress {
         if rows.count >= allowance.rows || rowBytes >= allowance.bytes { report(.running) }
     }
 
-    /// Reports the end of the result. Returns only if a live query must run again.
+    /// Reports the end of the result. For a live query, returns when the statement must be executed again. Otherwise it
+    /// never returns.
     func reportEndOfPass() {
         report(.passEnded)
         passBytes = 0
@@ -75,7 +76,7 @@ final class QueryProgress {
         switch stop {
         case .limit(.bytes(let limit)): report(.readLimit(limit))
         case .refusal(let refusal): report(.failed(refusal.sentence))
-        // Nothing to report: only the node, never the worker, cancels a query or enforces the other limits.
+        // Nothing to report: these two cases are detected by the node, never by the worker.
         case .limit, .cancelled: break
         }
     }

@@ -4,10 +4,10 @@ import CSQLite
 import CSandbox
 import Glibc
 
-/// The program of a worker: a child process of a node that runs one query in SQLite.
+/// The main program of a worker. A worker is a child process of a node, and runs one query in SQLite.
 ///
-/// A worker has one thread. It talks to the node through the socket that is its standard input. On a system with
-/// seccomp, it can reach nothing else.
+/// It has one thread, and talks to the node through a socket on its standard input. Where seccomp is available, the
+/// worker has no access to anything else.
 package enum QueryWorker {
     /// The command line argument that makes the `roost` program a worker.
     package static let argument = "query-worker"
@@ -18,15 +18,16 @@ package enum QueryWorker {
     /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
     /// system allocates only the pages that are used.
     private static let stackSize = SQLStatement.limit * 1_024
-    /// The operating system limits a worker's memory to the query's memory limit times this factor. The margin is for
-    /// memory that ``WorkerMemory`` does not count, such as parsed messages and gaps in the heap.
+    /// A worker's OS memory limit, as a multiple of the query's memory limit. The margin covers memory that
+    /// ``WorkerMemory`` does not count, such as parsed messages and heap fragmentation.
     private static let memoryMargin = 4
 
     /// Runs the query that the node sends. Call it on the main thread, before any other thread starts.
     package static func main() -> Never {
         roost_worker_end_with_parent()
         roost_name_thread("roost-query")
-        // A terminal and systemd send these signals to the node's children too. The node decides when a query ends.
+        // Ignore these signals, because only the node decides when a query ends. Terminals and systemd send them to
+        // child processes too.
         for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) }
         let node = NodeConnection()
         let assignment = node.receive(WorkerAssignment.init(decoding:))
@@ -81,7 +82,7 @@ struct NodeConnection {
         return receive(MessageBatch.init(decoding:))
     }
 
-    /// Returns false if the query may not use this many more bytes of memory.
+    /// Reserves memory. Returns false if that would exceed a memory limit.
     func reserve(_ bytes: Int) -> Bool {
         send(.reserve(bytes))
         return receive { $0 == [1] }

@@ -30,8 +30,8 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether this column holds the message field at `path`. If the SQL statement says `userid` but the messages say
-    /// `userId`, only the path `userId` matches.
+    /// Whether this column holds the message field at `path`. The path must be spelled as in the messages (`userId`),
+    /// even if the SQL statement spells it differently (`userid`).
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }
@@ -153,13 +153,13 @@ extension MessageRow {
     }
 }
 
-/// The kinds of values that were passed to SQLite for one column. During a sort, SQLite turns booleans into numbers,
-/// and turns objects and arrays into text. The recorded kinds help to restore the original types afterwards.
+/// The kinds of values that one column has passed to SQLite. They are used to restore the original types after a sort,
+/// which turns booleans into numbers, and objects and arrays into text.
 struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The numbers 0 and 1. SQLite stores booleans as these numbers too.
+    /// The numbers 0 and 1, which SQLite cannot tell apart from booleans after a sort.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
     /// Strings that look like an object or an array.
@@ -177,8 +177,8 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Whether a byte is `{` or `[`. The parameter is not a `Character`, because comparing a `Character` takes
-    /// quadratic time if the character has many combining marks.
+    /// Whether a byte is `{` or `[`. It takes a byte because comparing a `Character` with many combining marks takes
+    /// quadratic time.
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
     /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is
@@ -188,8 +188,8 @@ struct ColumnKinds: OptionSet {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
         case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
-            // Validate the text, because it may not come from a message. SQLite can attribute a string literal to a
-            // topic's column, for example in `VALUES`.
+            // Validate the text, because it may not come from a message: SQLite sometimes reports a topic's column as
+            // the source of a string literal, for example in `VALUES`.
             QueryValue.isValidJSON(Array(text.utf8)) ? .json(Array(text.utf8)) : value
         default: value
         }

@@ -54,8 +54,8 @@ final class TopicCursor {
         try reserveMemory()
     }
 
-    /// Charges the query for the cursor's buffers. A short statement with nested subqueries can make SQLite keep
-    /// thousands of cursors open.
+    /// Counts the cursor's buffers towards the query's memory limit. This matters because a short statement with nested
+    /// subqueries can keep thousands of cursors open.
     private func reserveMemory() throws(QueryStop) {
         let size = (topicScan?.memorySize ?? 0) + (row?.payload.count ?? 0)
         guard size > reserved else { return }
@@ -70,7 +70,8 @@ final class TopicCursor {
 
     func value(of column: Int) -> ColumnValue {
         guard let row else { return .null }
-        // SQLite counts this call as one instruction, but finding a field can mean reading the whole message.
+        // Count the message's bytes as work. To SQLite this call is one instruction, but finding a field can mean
+        // reading the whole message.
         table.progress.step(row.payload.count + (row.key?.count ?? 0))
         let value = row.value(
             of: table.columns[column].column, parsed: &parsed, numbersPartitions: table.numbersPartitions)

@@ -8,7 +8,7 @@ struct TopicFields {
 
     /// What a name in a statement refers to.
     enum Finding {
-        /// The name refers to a metadata column, or to a field that an examined message has.
+        /// The name refers to a metadata column, or to a field that was found in a message.
         case column(TopicColumn, name: String)
         /// The name may refer to a field, although no message examined so far has this field.
         case possible(TopicColumn, name: String)
@@ -59,8 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The statement may spell the field in a different case, for example `userid` for `userId`. Let the column
-            // try the statement's spelling first, because that spelling may occur in messages that were not searched.
+            // The statement may say `userid` where the messages searched so far say `userId`. Other messages may use
+            // the statement's spelling, so try that one first.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

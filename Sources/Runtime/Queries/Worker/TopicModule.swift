@@ -6,8 +6,8 @@ import Model
 /// The SQLite module for virtual tables (sqlite.org/vtab.html). Each table is a topic.
 ///
 /// The plan for reading a table is encoded as an integer (`idxNum`). The low bits are the flags `looksUp`, `hasFrom`
-/// and `hasUntil`. Bits 8 and above hold the column to look up. When SQLite calls `filter`, it passes one argument for
-/// each flag that is set, in the order of the flags.
+/// and `hasUntil`. Bits 8 and above hold the column to look up. SQLite passes `filter` one argument per set flag, in
+/// this order.
 enum TopicModule {
     static let name = "topic"
     private static let looksUp: CInt = 1
@@ -188,7 +188,8 @@ enum TopicModule {
         }
     }
 
-    /// Parses a time in exactly the format of `_timestamp`: only strings in that format sort chronologically.
+    /// Parses a time that has exactly the format of `_timestamp`. Other formats are rejected, because comparing them
+    /// with `_timestamp` as text would not give chronological order.
     private static func time(_ value: OpaquePointer?) -> WallTime? {
         guard case .text(let bytes) = Self.value(value) else { return nil }
         let text = String(decoding: bytes, as: UTF8.self)

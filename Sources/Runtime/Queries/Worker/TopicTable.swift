@@ -197,9 +197,8 @@ final class TopicTable {
 
     // MARK: Lookups
 
-    /// Returns an index for finding rows by the value of a column. The first call for a column returns nil, and the
-    /// caller must scan the topic instead. The index is built at the second call, because it pays off only for repeated
-    /// lookups.
+    /// Returns an index of the rows by the value of a column. Building an index pays off only for repeated lookups, so
+    /// the first call for a column returns nil. The caller must then scan the topic.
     func index(over column: Int) throws(QueryStop) -> LookupIndex? {
         if let index = indexes[column] { return index }
         lookups[column, default: 0] += 1

@@ -17,7 +17,8 @@ final class WorkerMemory {
         self.node = node
     }
 
-    /// Makes SQLite allocate its memory through a new object. Call it once, before any other use of SQLite.
+    /// Creates the memory counter and routes SQLite's allocations through it. Call it once, before any other use of
+    /// SQLite.
     static func install(_ node: NodeConnection) -> WorkerMemory {
         let memory = WorkerMemory(node: node)
         var methods = sqlite3_mem_methods()
