@@ -17,9 +17,9 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // No authentication is configured on this node, so the token cannot be verified. If anonymous clients are
-            // admins, trust the token's claims anyway: a forged token gives no extra rights. This lets an existing
-            // Centrifugo application run unchanged.
+            // The node has no authentication configured, so it cannot verify the token. If anonymous clients are
+            // admins, a forged token gains nothing, so accept its claims unverified. This lets an existing Centrifugo
+            // application run unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }
@@ -33,8 +33,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // If no keys are configured for Centrifugo connection tokens, the node verified this token with its own
-            // keys. It is therefore a Roost token, and its `topics` claim must limit which topics the client may use.
+            // If Centrifugo connection tokens have no keys of their own, the token was verified with the node's keys.
+            // That makes it a regular Roost token, so apply the restrictions in its `topics` claim.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

@@ -49,8 +49,8 @@ package struct Authentication: Sendable {
         anonymous = anonymousRole.map { Principal(user: "", roles: [$0]) }
     }
 
-    /// Whether the node ignores tokens and treats all clients as anonymous. This is the case if no authentication is
-    /// configured. Refusing the tokens would lock out the many clients that send one even if the server needs none.
+    /// Whether the node ignores tokens and treats all clients as anonymous, because no authentication is configured.
+    /// Many clients always send a token, and refusing it would lock them out.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
     /// Authenticates a token that a client sends after the connection was opened.
@@ -65,9 +65,10 @@ package struct Authentication: Sendable {
 
     /// Authenticates a request.
     ///
-    /// A web page may use the cookie or anonymous access only if the page's origin is allowed. Otherwise, any website
-    /// could make a visitor's browser send requests to a broker in the visitor's private network. Anonymous requests
-    /// also need a known `Host`, see ``HostNames``.
+    /// Web pages need an allowed origin to use the cookie or to connect anonymously. Without this check, any website
+    /// could use a visitor's browser to reach a broker in the visitor's private network.
+    ///
+    /// Anonymous requests also need a known `Host` header. See ``HostNames``.
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
         let isAllowed = allows(origin: credentials.origin, host: credentials.host)
@@ -101,18 +102,19 @@ package struct Authentication: Sendable {
         return allows(origin: origin, host: nil)
     }
 
-    /// Whether pages from this origin may send requests without a token. An origin is allowed if it is trusted, or if
-    /// ``origins`` contains `*`. Requests without an origin are allowed too, because non-browser clients send none.
+    /// Whether web pages from this origin may send requests without a token. True if the origin passes
+    /// `trusts(_:host:)`, or if ``origins`` contains `*`. Also true for a nil origin, because non-browser clients send
+    /// no `Origin` header.
     package func allows(origin: String?, host: String?) -> Bool {
         guard let origin else { return true }
         return origins.contains("*") || trusts(origin, host: host)
     }
 
-    /// Whether pages from this origin may use the cookie. An origin is trusted if it is listed in ``origins``, matches
-    /// the `Host` header, or is a loopback address.
+    /// Whether web pages from this origin may authenticate with the cookie. The origin must be listed in ``origins``,
+    /// match the `Host` header, or be a loopback address.
     ///
-    /// A `*` in ``origins`` does not make an origin trusted. CORS does not apply to WebSockets, so any website could
-    /// then use its visitors' cookies to read their private topics.
+    /// A `*` in ``origins`` is ignored here. Honoring it would let any website open a WebSocket with a visitor's cookie
+    /// and read that visitor's private topics, because CORS does not apply to WebSockets.
     private func trusts(_ origin: String, host: String?) -> Bool {
         if origins.contains(origin) { return true }
         guard let scheme = origin.range(of: "://") else { return false }

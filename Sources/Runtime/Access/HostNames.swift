@@ -43,8 +43,8 @@ package struct HostNames: Sendable {
         }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
-            // Only a port may follow the closing bracket of an IPv6 address. Otherwise the text is not a valid host:
-            // return it with its brackets, so that it matches no known name.
+            // After a bracketed IPv6 address, anything other than a port is invalid. Return an invalid host with its
+            // brackets, so that it matches no known name.
             guard port.isEmpty || port.hasPrefix(":") else { return String(host) }
             host = host[..<end].dropFirst()
         } else if let colon = host.firstIndex(of: ":"), colon == host.lastIndex(of: ":") {

@@ -2,10 +2,11 @@ import Model
 
 /// Delays logins after wrong passwords.
 ///
-/// Failures are counted for each address, and for each pair of address and user name. They are never counted for a user
-/// name alone, because then anybody could lock out any user (OWASP, "Blocking Brute Force Attacks"). The first few
-/// failures cause no delay. After those, each failure doubles the delay. An attempt that comes too early is refused
-/// without checking the password, and is not counted.
+/// The first few failures cause no delay. After those, each failure doubles the delay. An attempt made during the delay
+/// is refused without a password check, and does not count as a failure.
+///
+/// Failures are counted per IP address, and per combination of IP address and user name. Counting per user name alone
+/// would let anybody lock out any user (OWASP, "Blocking Brute Force Attacks").
 package struct LoginThrottle: Sendable {
     /// Delays begin once an address has sent this many wrong passwords for one user name.
     package static let freeAttemptsForUser = 5
@@ -14,8 +15,7 @@ package struct LoginThrottle: Sendable {
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// A failure counter is kept for at least this long after its last failure, unless `capacity` forces old counters
-    /// out sooner.
+    /// How long a failure counter is kept after its last failure. Reaching `capacity` can evict the counter sooner.
     package static let failureLifetime: Duration = .seconds(900)
     /// The maximum number of failure counters in `recent`. When the limit is reached, the counters in `older` are
     /// dropped, and those in `recent` move to `older`.
@@ -54,8 +54,8 @@ package struct LoginThrottle: Sendable {
         let keys = [Key.address(address), .user(user, address)]
         let blocked = keys.map { failures($0).blocked }.max() ?? .zero
         guard blocked <= now else { return blocked - now }
-        // If earlier failures already require a delay between attempts, start that delay now, without waiting for the
-        // password check. Otherwise an attacker could try many passwords in parallel.
+        // After too many failures, start the next delay now, before this password is checked. Otherwise an attacker
+        // could try many passwords in parallel.
         for key in keys where failures(key).count >= key.freeAttempts { block(key, at: now) }
         return nil
     }

@@ -4,8 +4,8 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// The kind of key, given as one algorithm that stands for its whole ``TokenAlgorithm/family``. For example, the
-    /// value is `rs256` for every RSA key, whichever RSA algorithm a token uses.
+    /// The type of the key, represented by one algorithm of its ``TokenAlgorithm/family``. For example, all RSA keys
+    /// have `rs256`, although they can verify other RSA algorithms too.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 
@@ -75,8 +75,7 @@ final class PublicKey: @unchecked Sendable {
             guard let source = BIO_new_mem_buf(text.baseAddress, Int32(clamping: text.count)) else { return nil }
             defer { BIO_free(source) }
             var key: OpaquePointer?
-            // The decoder stores the pointer `key`. Later, `OSSL_DECODER_from_bio` writes the decoded key through that
-            // pointer.
+            // The decoder keeps the address of `key`, and `OSSL_DECODER_from_bio` later writes the decoded key there.
             return withUnsafeMutablePointer(to: &key) { key in
                 let decoder = OSSL_DECODER_CTX_new_for_pkey(key, "PEM", nil, nil, publicParts, nil, nil)
                 defer { OSSL_DECODER_CTX_free(decoder) }
@@ -118,8 +117,8 @@ final class PublicKey: @unchecked Sendable {
         }
     }
 
-    /// Returns a C string whose address stays valid. OpenSSL's parameter builder needs this, because it keeps pointers
-    /// to names and values until the key is created.
+    /// Returns a C string that is never freed. OpenSSL's parameter builder does not copy the strings it is given, so
+    /// they must stay valid until the key is created.
     private static func text(_ text: StaticString) -> UnsafePointer<CChar> {
         UnsafeRawPointer(text.utf8Start).assumingMemoryBound(to: CChar.self)
     }

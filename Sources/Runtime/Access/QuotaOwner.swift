@@ -1,4 +1,4 @@
-/// Whose limits a query or a connection counts towards.
+/// The user or address whose quota a query or a connection is charged to.
 package enum QuotaOwner: Hashable, Sendable {
     case user(String)
     /// A client without a user name, identified by its address if that is known.

@@ -27,8 +27,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// One representative for all algorithms that use the same kind of key: HS256 for the HMAC algorithms, and RS256
-    /// for the RSA algorithms. For any other algorithm, the result is the algorithm itself.
+    /// Groups the algorithms by key type: HS256 for all HMAC algorithms, and RS256 for all RSA algorithms. Every other
+    /// algorithm is its own family.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256

@@ -19,8 +19,8 @@ struct TokenClaims {
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
-        // A token with the claim `channel` is a Centrifugo subscription token, which grants access to only one channel.
-        // Refuse it if it has no `roles`, because it would otherwise get the default role.
+        // A token with a `channel` claim is a Centrifugo subscription token, meant for a single channel. Without a
+        // `roles` claim it would get all the rights of the default role, so refuse it.
         if fields[3] == nil, fields[8] != nil {
             throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
         }
@@ -28,11 +28,11 @@ struct TokenClaims {
 
     var passwordID: String? { fields[7]?.string }
 
-    /// Checks `exp` and `nbf` against the current time `wall`, and returns the principal. A token without `exp` does
-    /// not expire.
+    /// Checks the `exp` and `nbf` claims against the current time, `wall`, and returns the principal. A token without
+    /// `exp` does not expire.
     ///
-    /// - Parameter defaultRole: the role to use if the claim `roles` is missing. It is not used if `roles` is an empty
-    ///   list.
+    /// - Parameter defaultRole: the role for a token without a `roles` claim. A token with an empty `roles` list does
+    ///   not get this role.
     func principal(at wall: WallTime, defaultRole: String) throws(Refusal) -> Principal {
         guard let user = fields[0]?.string, !user.isEmpty else {
             throw .authenticationFailed("the token has no \"sub\"")
@@ -87,8 +87,7 @@ struct TokenClaims {
         }
     }
 
-    /// Parses the topic filters that the token lists for one action, such as `read`. A missing list counts as an empty
-    /// list, which allows nothing.
+    /// Parses the token's list of topic filters for one action, such as `read`. A missing list allows no topics.
     private func filters(_ view: JSONView?) throws -> [TopicFilter] {
         guard let view else { return [] }
         return try strings(view, "topics").map { try TopicFilter($0) }

@@ -28,8 +28,8 @@ package struct TokenKey: Sendable {
         }
     }
 
-    /// Whether the key may be used with an algorithm. A key that declares an `alg` allows only that algorithm.
-    /// Otherwise, a secret allows every HMAC algorithm, and an RSA key allows every RSA algorithm.
+    /// Whether the key may be used with an algorithm. If the key declares an `alg`, only that algorithm is allowed. If
+    /// it does not, any algorithm for its key type is allowed, such as any RSA algorithm for an RSA key.
     func allows(_ other: TokenAlgorithm) -> Bool { algorithm == (declared == nil ? other.family : other) }
 
     /// Reads a shared secret from a file. Trailing whitespace is ignored.

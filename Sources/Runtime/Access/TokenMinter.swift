@@ -16,7 +16,7 @@ package struct TokenMinter: Sendable {
 
     /// - Parameters:
     ///   - key: a key with a shared secret.
-    ///   - parties: the audience and the issuer that the tokens name.
+    ///   - parties: the audience and the issuer to write into each token.
     package init(key: TokenKey, parties: TokenParties = TokenParties()) {
         precondition(key.algorithm == .hs256, "signing requires a shared secret")
         self.key = key
@@ -25,8 +25,8 @@ package struct TokenMinter: Sendable {
 
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second.
     ///
-    /// A login token always has the claim `roles`, even if the list is empty. Other tokens omit an empty list, and so
-    /// get the configured default role.
+    /// If the principal has no roles, a login token gets an empty `roles` claim. Any other token omits the claim, which
+    /// gives its holder the configured default role.
     ///
     /// - Parameter renewal: the conditions for renewing a login token; nil for other tokens.
     package func token(for principal: Principal, at wall: WallTime, renewal: TokenRenewal? = nil) -> String {

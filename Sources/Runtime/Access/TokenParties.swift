@@ -22,7 +22,7 @@ package struct TokenParties: Equatable, Sendable {
         TokenParties(audience: audience ?? defaults.audience, issuer: issuer ?? defaults.issuer)
     }
 
-    /// Refuses a token unless its claims, given as JSON, name the audience and the issuer.
+    /// Throws unless the token's claims, given as JSON, have the required audience and issuer.
     func check(_ claims: [UInt8]) throws(Refusal) {
         guard audience != nil || issuer != nil else { return }
         guard let fields = try? JSONView(parsing: claims).fields(["aud", "iss"]) else {
@@ -38,7 +38,7 @@ package struct TokenParties: Equatable, Sendable {
         }
     }
 
-    /// Compares bytes, because RFC 7519 §7.3 does not treat two Unicode spellings as equal.
+    /// Compares byte by byte, without Unicode normalization, as RFC 7519 §7.3 requires.
     private static func isText(_ claim: JSONView?, _ expected: String) -> Bool {
         claim?.string?.utf8.elementsEqual(expected.utf8) == true
     }

@@ -29,8 +29,8 @@ package struct TokenVerifier: Sendable {
     /// Whether there are keys to verify tokens with.
     package var canVerify: Bool { !keys.isEmpty }
 
-    /// Returns a copy of this verifier that expects the audience and the issuer in `other`. If one of the two is nil in
-    /// `other`, the copy keeps the current value.
+    /// Returns a copy of this verifier that requires the audience and the issuer in `other`. A nil audience or issuer
+    /// leaves that requirement unchanged.
     func expecting(_ other: TokenParties) -> TokenVerifier {
         TokenVerifier(keys: keys, defaultRole: defaultRole, parties: other.completed(with: parties))
     }
@@ -101,8 +101,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // No key matches the token's `kid`. If none of the keys for this algorithm has an id, ignore the `kid` and
-            // continue. Otherwise, refuse the token.
+            // No key has the token's `kid`. Refuse the token if any key for this algorithm has an id. If none has,
+            // ignore the `kid`.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

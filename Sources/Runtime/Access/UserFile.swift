@@ -63,8 +63,8 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Returns the principal with only those roles and groups that the file lists for its user. The principal is
-    /// returned unchanged if the user is an admin or is not in the file.
+    /// Removes from a principal the roles and groups that the users file does not give to that user. Admins and users
+    /// who are not in the file are returned unchanged.
     func restricting(_ principal: Principal) -> Principal {
         guard let user = users[principal.user], !user.roles.contains(AccessPolicy.admin) else { return principal }
         return Principal(

@@ -2,8 +2,8 @@ import Model
 
 /// Checks the names of users and groups in tokens.
 package enum UserName {
-    /// Returns what is wrong with a user name, or nil if the name is valid. The result is the end of a sentence, such
-    /// as "is not in Unicode's normal form C". The caller adds the beginning.
+    /// Returns what is wrong with a user name, or nil if the name is valid. The result is a phrase for an error
+    /// message, such as "is not in Unicode's normal form C".
     package static func flaw(in name: String) -> String? {
         // Names that start with `$` are reserved for the node's internal publishers.
         if name.utf8.first == UInt8(ascii: "$") { return "begins with $, which is reserved for the system" }

@@ -20,11 +20,10 @@ package final class AuditLog: Sendable {
     private let quota = Mutex(AuditQuota())
     private let early = Mutex<EarlyEntries?>(nil)
 
-    /// Copies of the first audit entries, kept in case they must be written again.
+    /// Copies of the first audit entries after startup, kept in case they must be written again.
     ///
-    /// A node that has just started may not know yet that the cluster has deleted `$audit`. The node creates the topic
-    /// and writes entries to it. When the node later learns of the deletion, it deletes its own `$audit` too. Without
-    /// the copies, those entries would be lost.
+    /// Suppose the cluster deleted `$audit` while this node was down. At startup the node does not know that yet, and
+    /// writes new entries to `$audit`. When it learns of the deletion, it deletes the topic, including the new entries.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -54,9 +53,9 @@ package final class AuditLog: Sendable {
 
     /// Does the periodic work of the audit log. Call it once per second.
     ///
-    /// Actions that exceed a user's audit quota get no entries of their own, and are only counted. This method writes
-    /// those counts to `$audit` when they are due. It also rewrites entries that were lost when `$audit` was deleted
-    /// (see `EarlyEntries`).
+    /// When a user exceeds the audit quota, further actions are counted instead of being logged one by one. This method
+    /// writes the counts to `$audit`. It also restores entries that were lost when `$audit` was deleted (see
+    /// `EarlyEntries`).
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
@@ -87,8 +86,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // A user can read a topic only if both the topic's permission mask and one of the user's roles allow
-                // it. This mask allows everybody to read, so that only the roles decide.
+                // Reading a topic needs permission from both the topic's settings and the user's roles. Give everybody
+                // read permission here, so that the roles alone decide.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))

@@ -71,8 +71,8 @@ package struct BackupDirectory: Sendable {
 
     /// Copies the backup into a new data directory.
     ///
-    /// - Parameter identity: the node that will use the new directory. Pass nil for a new node, which chooses an id at
-    ///   its first start.
+    /// - Parameter identity: the identity of the node that will use the directory. If nil, the node chooses a new id
+    ///   when it first starts.
     package func restore(
         _ sizes: [(name: String, size: Int)], into directory: String, as identity: (node: NodeID, epoch: Epoch)?
     ) throws {

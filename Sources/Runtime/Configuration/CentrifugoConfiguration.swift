@@ -10,8 +10,8 @@ package struct CentrifugoConfiguration: Sendable {
     private(set) var subscriptionTokens = TokenRules()
     /// The key for the server API; nil if the API uses the node's own authentication.
     private(set) var apiKey: String?
-    /// Whether the server API always reports errors with an HTTP error status. If false, an error response has the
-    /// status 200, unless the request has the header `X-Centrifugo-Error-Mode: transport`.
+    /// Whether the server API always reports errors with an HTTP error status. If false, errors have status 200 by
+    /// default, and a client can ask for an error status with the header `X-Centrifugo-Error-Mode: transport`.
     private(set) var usesErrorStatus = false
 
     /// What makes a token valid.
@@ -42,8 +42,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that the options of a Centrifugo namespace cannot give clients access to
-    /// them. An app with an empty topic prefix is skipped, because it shares its topics with other clients.
+    /// Reserves the topic prefix of each Pusher app, so that Centrifugo clients cannot reach the app's topics through a
+    /// namespace. Skips apps with an empty prefix, because their topics are shared with all clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

@@ -15,7 +15,8 @@ struct CentrifugoFile {
         // The keys of Centrifugo 5.
         "namespaces.", "token_", "api_key",
     ]
-    /// Keys in `strictSections` that are safe to ignore, because their only purpose is to save bandwidth or memory.
+    /// Keys that are ignored even inside `strictSections`. They only save bandwidth or memory, and do not affect
+    /// access.
     private static let optimizations: Set<Substring> = [
         "allowed_delta_types", "delta_publish", "allow_channel_compaction", "history_meta_ttl",
     ]

@@ -8,8 +8,8 @@ package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvert
     case fileUnreadable(path: String, reason: String)
     /// The file is not valid YAML, or not structured as expected.
     case fileInvalid(path: String, reason: String)
-    /// The node would listen on an address that other machines can reach, but no authentication or no cluster key is
-    /// configured to protect that address.
+    /// An address is reachable from other machines, but lacks the authentication or the cluster key that must protect
+    /// it.
     case unprotected(key: String, address: String, missing: String)
     /// A setting is missing, and another setting requires it.
     case missing(key: String, because: String)

@@ -1,8 +1,8 @@
 import Broker
 import Journal
 
-/// Derives the limits on stored data from a node's memory. Stored data must never fill the memory, because closing
-/// connections does not free this data.
+/// Divides a node's memory among the kinds of stored data. Each kind needs a limit, because the node frees memory by
+/// closing connections, and that does not free stored data.
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
@@ -18,13 +18,13 @@ package struct MemoryShares {
 
     /// The most topics that fit into the memory: ``ShardSettings/topicCeiling``.
     package let topicCeiling: Int
-    /// The normal limit on topics: ``ShardSettings/topics``.
+    /// The soft limit on the number of topics: ``ShardSettings/topics``.
     package let topics: Int
-    /// The normal limit on rows: ``SequencerSettings/rows``.
+    /// The soft limit on the number of table rows: ``SequencerSettings/rows``.
     package let rows: Int
     /// The most message ids that the node remembers: ``SequencerSettings/capacity``.
     package let messageIDs: Int
-    /// The normal limit on the memory of the log's index, in bytes: ``LogThread/Settings/indexBytes``.
+    /// The soft limit on the memory of the log's index, in bytes: ``LogThread/Settings/indexBytes``.
     package let indexBytes: Int
     /// The memory for the names of deleted topics: ``SequencerSettings/deletedNameBytes``.
     package let deletedNameBytes: Int
@@ -32,15 +32,17 @@ package struct MemoryShares {
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
-        // Stay well below the ceiling, because users with few topics may exceed the normal limit by 25%. Admins must
-        // still be able to create topics after that.
+        // The node can exceed this soft limit by 25%, because users with few topics may still create more. Stay far
+        // enough below `topicCeiling` that admins can create topics even then.
         topics = min(ShardSettings().topics, topicCeiling / 4 * 3)
-        // Users with few rows may exceed the normal limit by 25%, which raises 1/10 of the memory to 1/8.
+        // Rows may use 1/8 of the memory. The soft limit is 1/10, because users with few rows may exceed it by 25%.
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
-        // Users with few messages may exceed the normal limit by 25%, which raises 1/5 of the memory to 1/4.
+        // The index may use 1/4 of the memory. The soft limit is 1/5, because users with few messages may exceed it by
+        // 25%.
         indexBytes = bytes / 5
-        // Allow at least 4 MiB, because the cluster does not purge the names automatically until they take about 4 MB.
+        // The cluster purges the names of deleted topics once they take about 4 MB. Allow at least that much, so that
+        // the automatic purge can start.
         deletedNameBytes = max(bytes / 32, 4 << 20)
     }
 }

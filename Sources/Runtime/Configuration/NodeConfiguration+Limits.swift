@@ -27,10 +27,10 @@ extension NodeConfiguration {
         package var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package var excess: Duration = .seconds(10)
-        /// Once this many bytes are queued for a connection, the client counts as slow. The node then stops live
-        /// delivery to the client, and lets the client catch up from the log. Default 256 KiB.
+        /// The maximum number of bytes queued for a connection; default 256 KiB. At this limit, the node pauses live
+        /// delivery to the client, which then catches up from the log.
         package var outboundBytes = 262_144
-        /// The maximum size of a request's head in bytes; default 16 KiB.
+        /// The maximum size of an HTTP request line plus headers, in bytes; default 16 KiB.
         package var headBytes = 16_384
         /// The maximum number of header fields of a request; default 100.
         package var headFields = 100
@@ -38,8 +38,8 @@ extension NodeConfiguration {
         package var graphQLDepth = 20
         /// The maximum complexity of a GraphQL request, measured in fields; default 20,000.
         package var graphQLComplexity = 20_000
-        /// How long a new connection may take to finish the TLS handshake and send the head of its first HTTP request;
-        /// default 10 s.
+        /// How long a new connection may take to finish the TLS handshake and send the headers of its first HTTP
+        /// request; default 10 s.
         package var head: Duration = .seconds(10)
         /// How long a client that connected without a token may take to authenticate; default 10 s.
         package var firstMessage: Duration = .seconds(10)

@@ -14,15 +14,15 @@ extension NodeConfiguration {
         struct Listener {
             let key: SettingKey
             let address: HostPort
-            /// Whether this is a default address, as opposed to a configured one. If the node cannot listen on a
-            /// default address, it starts without this listener.
+            /// True if the address was not configured explicitly. If listening on such an address fails, the node
+            /// starts without this listener.
             let isDefault: Bool
 
             var isSecure: Bool { key == .mqttTLSListen }
         }
 
-        /// By default, MQTT listens on port 1883 on the host of `listen`. If `tlsListen` is set, MQTT with TLS also
-        /// listens on port 8883 on the host of `tlsListen`.
+        /// By default, MQTT uses port 1883 and the same host as `listen`. If `tlsListen` is set, MQTT over TLS uses
+        /// port 8883 and the same host as `tlsListen`.
         init(_ reader: SettingReader, listen: HostPort, tlsListen: HostPort?) throws(ConfigurationError) {
             let defaults: [(SettingKey, String?, UInt16)] = [
                 (.mqttListen, listen.host, 1883), (.mqttTLSListen, tlsListen?.host, 8883),

@@ -69,8 +69,8 @@ extension NodeConfiguration {
         }
     }
 
-    /// Returns the address to announce to other nodes and to clients: `hostPort`, with its host replaced by `advertise`
-    /// if that is set.
+    /// Returns the address to announce to other nodes and to clients. This is `hostPort`, but the setting `advertise`
+    /// overrides the host.
     package func advertised(_ hostPort: HostPort) -> HostPort {
         HostPort(host: advertise ?? hostPort.host, port: hostPort.port)
     }

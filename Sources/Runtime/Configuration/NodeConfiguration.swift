@@ -35,11 +35,11 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The replication factor; default 3. A `replicated` publish is acknowledged once a majority of this many nodes has
-    /// stored it, for example 2 of 3. If the cluster has fewer nodes than the factor, a majority of the cluster's nodes
-    /// is enough.
+    /// The replication factor; default 3. It sets the size of the write quorum, not the number of copies: every node
+    /// stores every topic.
     ///
-    /// The factor does not limit the number of copies: every node stores every topic.
+    /// With a factor of 3, a `replicated` publish is acknowledged once a majority of 3, that is 2 nodes, has stored it.
+    /// A cluster with fewer nodes than the factor uses a majority of its nodes.
     package var replicas: Int
     package var authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.
@@ -67,11 +67,10 @@ package struct NodeConfiguration: Sendable {
     package var loops: Int
     /// When the node stops, it disconnects its clients gradually over this period; default 5 s.
     package var drainWindow: Duration
-    /// The read rate of the scrub, in bytes per second; default 4 MiB. 0 disables the scrub. The scrub is a background
-    /// check that reads the log's closed segments to find disk damage.
+    /// How fast the background check for disk damage reads the log's closed segments, in bytes per second; default 4
+    /// MiB. 0 disables the check.
     package var scrubBytesPerSecond: Int
-    /// The minimum time from the start of one scrub to the start of the next; default 1 h. A scrub checks the whole log
-    /// for disk damage in the background.
+    /// The minimum interval between the starts of two background checks of the log for disk damage; default 1 h.
     package var scrubInterval: Duration
     package var logLevel: Logger.Level
     package var logFormat: LogFormat
@@ -90,7 +89,8 @@ package struct NodeConfiguration: Sendable {
     package var compression: Bool
     /// The minimum size in bytes at which a message is compressed; default 256.
     package var compressionThreshold: Int
-    /// Whether fan-out uses io_uring. With the default, `automatic`, the node uses io_uring only if that is faster.
+    /// Whether the node uses io_uring to send a message to many clients at once. The default, `automatic`, uses
+    /// io_uring only where it is faster.
     package var batchedSends: SendBatching
     package var access: AccessPolicy
     /// The Pusher apps. If the file defines no apps and the node has no authentication, the node uses a built-in app

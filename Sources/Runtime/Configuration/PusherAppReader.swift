@@ -15,8 +15,8 @@ struct PusherAppReader {
     ]
     private static let idLimit = 40
     private static let keyLimit = 128
-    /// The maximum number of apps. The limit exists because all message encodings are numbered with a 16-bit index
-    /// (``WireForm/Index``), and each app adds up to three encodings.
+    /// The maximum number of Pusher apps. Each app adds up to three message encodings, and the total number of
+    /// encodings must fit in 16 bits (``WireForm/Index``).
     private static let appLimit = 10_000
 
     /// Reads all apps, and checks that no two have the same id, key or topic prefix.

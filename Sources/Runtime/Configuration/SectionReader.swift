@@ -14,7 +14,7 @@ struct SectionReader {
 
     subscript(key: String) -> String? { values[key] }
 
-    /// Parses a value. `expected` describes the valid values, and follows the words "must be" in the error message.
+    /// Parses a value. `expected` describes the valid values, and completes the error message "… must be `expected`".
     func value<Value>(
         _ key: String, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {

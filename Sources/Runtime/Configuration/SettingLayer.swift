@@ -99,9 +99,8 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    /// Reads a section of named entries, such as the Pusher apps. Nested keys are joined with a dot, as in
-    /// `outer.inner`. The settings named in `lists` can have several items, which are joined with commas into one
-    /// string.
+    /// Reads a section of named entries, such as the Pusher apps, and flattens each entry. A nested key becomes
+    /// `outer.inner`, and a list becomes one comma-separated string. Only the keys in `lists` may hold a list.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {

@@ -17,7 +17,7 @@ struct SettingReader {
 
     func list(_ key: SettingKey) -> [String] { values(key)?.texts ?? [] }
 
-    /// Parses a value. `expected` describes the valid values, and follows the words "must be" in the error message.
+    /// Parses a value. `expected` describes the valid values, and completes the error message "… must be `expected`".
     func value<Value>(
         _ key: SettingKey, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {
@@ -34,7 +34,7 @@ struct SettingReader {
         }
     }
 
-    /// Parses a limit. Returns nil if the setting is not set, and `.some(nil)` for 0, which means no limit.
+    /// Parses a limit. Returns nil if the setting is absent. Returns `.some(nil)` if the setting is 0 (unlimited).
     func limit(_ key: SettingKey, in range: ClosedRange<Int>) throws(ConfigurationError) -> Int?? {
         let words = "a whole number from \(range.lowerBound) to \(range.upperBound), or 0 for no limit"
         return try value(key, expected: words) { text in

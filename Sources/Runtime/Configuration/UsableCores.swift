@@ -1,7 +1,7 @@
 import Foundation
 
-/// The number of cores that this process may use; at least 1. If the process is pinned to certain cores, only those
-/// cores count. The number comes from the hexadecimal CPU bitmask `Cpus_allowed` in `/proc/self/status` (proc(5)).
+/// The number of cores that this process may use; at least 1. Respects the process's CPU affinity, which is read from
+/// `Cpus_allowed` in `/proc/self/status` (proc(5)).
 func usableCores() -> Int {
     guard let status = try? String(contentsOfFile: "/proc/self/status", encoding: .utf8),
         let line = status.split(separator: "\n").first(where: { $0.hasPrefix("Cpus_allowed:") })

@@ -20,7 +20,7 @@ package func usableMemory(
         let levels = fields[2].split(separator: "/").map(String.init)
         for depth in 0...levels.count {
             let text = read(([root] + levels[..<depth] + [file]).joined(separator: "/")) ?? ""
-            // A group without a limit has the text `max`, or a huge number.
+            // An unlimited cgroup reports either `max` or a huge number.
             if let limit = Int(text.prefix { $0.isNumber }), limit > 0 { usable = min(usable, limit) }
         }
     }

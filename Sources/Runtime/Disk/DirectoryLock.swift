@@ -25,8 +25,8 @@ package final class DirectoryLock: Sendable {
             throw .inUse(process: Self.process(in: opened))
         }
         let text = Array("\(getpid())\n".utf8)
-        // If the disk is full, continue without writing the process id. The id is only needed for the error message of
-        // another process that tries to lock the directory.
+        // Ignore a full disk. The process id in the file is only used in the error message that a second process shows
+        // when it finds the directory locked.
         guard ftruncate(opened, 0) == 0, pwrite(opened, text, text.count, 0) == text.count || errno == ENOSPC else {
             let error = StorageError.system("cannot write \(name)")
             close(opened)

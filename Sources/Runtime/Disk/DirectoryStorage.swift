@@ -129,8 +129,8 @@ package final class DirectoryStorage: Storage {
     }
 
     package func remove(_ name: String) throws(StorageError) {
-        // Close the file only after unlinking it. If it were closed first, a reader could reopen it before the unlink.
-        // That descriptor would stay open, and the file's space would never be freed.
+        // Unlink the file before closing it. In the opposite order, a reader could reopen the file in between, and its
+        // open descriptor would keep the disk space allocated forever.
         defer { _ = open.withLock { $0.removeValue(forKey: name) } }
         guard unlink(full(name)) == 0 else {
             if errno == ENOENT { throw .missing(name) }
@@ -161,8 +161,8 @@ package final class DirectoryStorage: Storage {
     private func full(_ name: String) -> String { "\(path)/\(name)" }
 
     private func file(_ name: String) throws(StorageError) -> OpenFile {
-        // Open the file while holding the lock. Otherwise another thread could remove the file after it is opened but
-        // before its descriptor is stored, and the descriptor would never be closed.
+        // Hold the lock from opening the file until its descriptor is stored. If another thread removed the file in
+        // between, the descriptor would leak.
         try open.withLock { files throws(StorageError) in
             if let known = files[name] { return known }
             let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)

@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// This method calls ``wake()`` even if another urgent element is already queued. That element may come from
-    /// ``enqueue(_:_:)``, whose caller may not have called ``wake()`` yet.
+    /// An urgent element always wakes the consumer, even if the queue already holds one. The earlier element may have
+    /// been added by ``enqueue(_:_:)``, which leaves the wakeup to its caller.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -70,8 +70,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// Never wakes the consumer. The consumer gets the element when it next wakes up, either for an urgent element
         /// or at its deadline.
         case sometime
-        /// Wakes the consumer by default. A consumer that is about to wake up anyway can prevent this by passing a
-        /// higher threshold to ``drain(until:wakingAbove:)``.
+        /// Wakes the consumer, unless the consumer raised its threshold in ``drain(until:wakingAbove:)``. It does that
+        /// when its deadline is near.
         case soon
         /// Wakes the consumer if its threshold is ``sometime`` or ``soon``.
         case sooner

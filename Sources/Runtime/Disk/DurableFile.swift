@@ -3,20 +3,17 @@ import Journal
 
 /// Writes small files that must survive a power failure, such as keys and users.
 enum DurableFile {
-    /// Writes a file atomically and syncs it.
+    /// Writes a file atomically and syncs it. After a crash, the file has either the old content or the new content.
     ///
-    /// If the file does not exist yet, it is created so that only its owner can read it. An existing file keeps its
-    /// owner, group and mode, so that the node can still read the file after root has rewritten it.
-    ///
-    /// After a crash, the path has either the old content or the new content.
+    /// A new file is readable only by its owner. An existing file keeps its owner, group and mode, so that the node can
+    /// still read it after root has rewritten it.
     static func write(_ text: String, to path: String) throws(StorageError) {
         let draft = "\(path).new"
         let descriptor = open(draft, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw .system("cannot create \(draft)") }
         do throws(StorageError) {
             defer { close(descriptor) }
-            // An earlier process may have left this temporary file behind with different permissions, so set them
-            // again.
+            // Set the permissions explicitly, because the temporary file may be left over from an earlier process.
             guard fchmod(descriptor, 0o600) == 0 else { throw StorageError.system("cannot protect \(draft)") }
             var old = stat()
             if stat(path, &old) == 0 {

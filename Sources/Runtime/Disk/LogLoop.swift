@@ -13,7 +13,7 @@ struct LogLoop: ~Copyable {
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
-    /// Whether `answerSurveys` stopped at its time limit, so that `surveys` may contain lookups that it has not tried.
+    /// Whether `answerSurveys` ran out of time, and may have left some of the queued lookups untried.
     private var hasPostponedSurveys = false
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
@@ -32,17 +32,17 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of non-urgent records. A record is non-urgent if no publisher waits for its sync.
-    /// The value returns to `.distantFuture` when such records stop arriving.
+    /// When to write the next batch of records that no publisher is waiting for. `.distantFuture` while no such records
+    /// are arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
-    /// The longest time that the log thread sleeps. This is also the longest wait for a command that does not wake the
-    /// thread. See ``LogThread/enqueue(_:bytes:)``.
+    /// The maximum time that the log thread sleeps. This bounds the delay of commands that are queued without waking
+    /// the thread. See ``LogThread/enqueue(_:bytes:)``.
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// How long the thread answers reads before it returns to its other work. The lookups in `surveys` get the same
-    /// amount of time.
+    /// The maximum time that one iteration of the loop spends answering reads. The same limit applies separately to the
+    /// lookups in `surveys`.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -127,16 +127,15 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // If `syncAt` is in the past, a sync is due but cannot start until the running sync ends. That case needs no
-        // timer, because the thread is woken when the running sync ends.
+        // An overdue sync needs no timer. It is waiting for the running sync to end, and that event wakes the thread.
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// Returns the urgency that a command must exceed to wake the thread before its next deadline.
+    /// Returns the urgency that a command must exceed to wake the log thread early.
     ///
-    /// If the deadline is at most `writeDelay` away, fewer commands wake the thread:
+    /// If the thread will wake up within `writeDelay` anyway, the threshold is raised to save wakeups:
     ///
-    /// - New records do not wake the thread, unless a publisher waits for them to be synced.
+    /// - A new record wakes the thread only if its publisher waits for it to be synced.
     /// - A completed sync wakes the thread only if a publisher waits for it, or if another sync is due.
     private func wakeThreshold(until next: MonotonicTime, from now: MonotonicTime) -> DiskMailbox<LogCommand>.Urgency {
         guard next <= now + settings.writeDelay else { return .sometime }
@@ -160,8 +159,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // If `nextWriteAt` has passed, the records may already have waited in the queue for up to `writeDelay`.
-        // Subtract that wait, because `syncDelay` counts from a record's arrival.
+        // These records may have been queued for up to `writeDelay` before they were written. Subtract that time,
+        // because `syncDelay` is measured from a record's arrival.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -204,8 +203,8 @@ struct LogLoop: ~Copyable {
             do { try log.endBackup() } catch { observer.notify(.maintenanceFailed(error)) }
             reply()
         case .enableRepairs:
-            // Report the stall again. The first report may have been sent while the log was being opened, before its
-            // owner was ready for notices.
+            // Report again that writes are stalled. The first report may have been missed, because the observer is not
+            // ready for notices while the log is being opened.
             if isStalled { observer.notify(.stalled(stallCause)) }
             enableRepairs()
         case .repair(let records): log.repair(records)
@@ -251,8 +250,8 @@ struct LogLoop: ~Copyable {
         pending = []
     }
 
-    /// Appends a batch. If the disk is full, the append may use an emergency reserve of disk space. The reserve is used
-    /// only if a pending record will free space, for example by deleting a topic.
+    /// Appends a batch. On a full disk, uses the emergency reserve of disk space if a pending record will free space,
+    /// such as a record that deletes a topic.
     private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
@@ -284,7 +283,7 @@ struct LogLoop: ~Copyable {
         observer.notify(.failed(error))
     }
 
-    /// Answers the queued lookups of message locations (surveys) in order, until ``readTimeLimit`` is reached.
+    /// Answers the queued lookups of where messages are stored, in order, until ``readTimeLimit`` is reached.
     private mutating func answerSurveys() {
         hasPostponedSurveys = false
         guard !surveys.isEmpty else { return }
@@ -334,9 +333,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt looked up a message in the index but did not find it at that
-    ///   place on disk. Either the message had just been moved, or it is damaged. To tell these cases apart, the retry
-    ///   reads on the log thread, where no segment can change during the read.
+    /// - Parameter isRetry: true if the first attempt did not find a message at the disk position that the index gave.
+    ///   The message has either just moved or is damaged. The retry reads on the log thread, where messages cannot
+    ///   move, so a second miss means damage.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {
@@ -363,8 +362,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // More records may have been queued for writing during the disk read. Put the scan back in the read queue
-            // instead of answering it now. The log then writes those records first, so the scan can include them.
+            // Requeue the scan instead of answering it now. Records that arrived during the disk read are then written
+            // first, and the scan can include them.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

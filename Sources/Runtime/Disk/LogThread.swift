@@ -47,26 +47,26 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long the log collects records so that it can write them as one batch. Default 25 ms. The delay applies
-        /// only while records arrive steadily and no publisher is waiting for a sync. Waking the log thread for each
-        /// record would cost more than writing the record.
+        /// How long the log collects records before it writes them as one batch. Default 25 ms.
+        ///
+        /// Batching avoids waking the log thread for each record, which costs more than the write itself. There is no
+        /// delay for an isolated record, or when a publisher is waiting for a sync.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The longest time between the arrival of a record and its sync. Default 50 ms. The sync is delayed only if no
-        /// publisher is waiting for it, for example at the acknowledgement level `accepted`. A separate sync for each
-        /// such message would cost more than all other work together.
+        /// The maximum time from a record's arrival to its sync when no publisher waits for the sync, as with the
+        /// acknowledgement level `accepted`. Default 50 ms. Syncing each of these records separately would cost more
+        /// than all other work together.
         package var syncDelay: Duration = .milliseconds(50)
-        /// How long a sync may take before the node refuses publishes. Must be shorter than the time that a publisher
-        /// waits for the acknowledgement `stored`. Default 3 s.
+        /// How long a sync may take before the node refuses publishes. Must be shorter than a publisher's timeout for
+        /// the `stored` acknowledgement. Default 3 s.
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
         /// The memory for the log's index, in bytes: see ``IndexBudget``. Default nil, which means no limit.
         package var indexBytes: Int?
-        /// The read rate of the scrub, in bytes per second. The scrub is a background check that reads closed segments
-        /// to find disk damage. 0 disables it. Default 4 MiB.
+        /// How fast the background check for disk damage reads closed segments, in bytes per second. 0 disables the
+        /// check. Default 4 MiB.
         package var scrubRate = 4 << 20
-        /// The minimum time between the starts of two scrubs. A scrub checks the whole log for disk damage in the
-        /// background. Default 1 h.
+        /// The minimum interval between the starts of two background checks of the log for disk damage. Default 1 h.
         package var scrubInterval: Duration = .seconds(3_600)
         /// The delay between the node's start and the first background check for disk damage (the scrub). Default 1 s.
         package var scrubDelay: Duration = .seconds(1)
@@ -133,13 +133,13 @@ package final class LogThread: Sendable {
         if enqueue(batch, bytes: LogLoop.cost(of: batch)) { wake() }
     }
 
-    /// Enqueues a batch as ``append(_:)`` does, but does not wake the thread. Returns whether the caller must call
-    /// ``wake()``. Two kinds of records usually need no wakeup:
+    /// Enqueues a batch without waking the log thread. Returns whether the caller must call ``wake()``. Two kinds of
+    /// records usually need no wakeup:
     ///
-    /// - Messages of memory topics, until 1 MiB is queued. The log needs them only to answer reads. A read goes through
-    ///   the same queue, so it always sees the messages that were enqueued before it.
-    /// - Records for which no publisher awaits a sync. If such records arrive steadily, only the first one wakes the
-    ///   thread. The thread then writes the rest in batches, once per ``Settings/writeDelay``.
+    /// - Messages of in-memory topics, until 1 MiB is queued. The log needs these only to answer reads. Reads use the
+    ///   same queue, so they still see all earlier messages.
+    /// - Records whose publishers do not wait for a sync. In a steady stream of these, only the first record wakes the
+    ///   thread. The rest are written in batches, once per ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
     package func enqueue(_ batch: [Sequenced], bytes: Int) -> Bool {
@@ -185,8 +185,8 @@ package final class LogThread: Sendable {
         mailbox.put(.statistics(topics, reply))
     }
 
-    /// Reads the records that one `Origin` wrote. An origin is one node during one run of its process. `reply` is
-    /// called on the log thread.
+    /// Reads the records that one node wrote between a start and the following stop (one `Origin`). `reply` is called
+    /// on the log thread.
     package func scan(_ scan: JournalRead, reply: @escaping @Sendable (Result<JournalChunk, StorageError>) -> Void) {
         mailbox.put(.scan(scan, reply))
     }

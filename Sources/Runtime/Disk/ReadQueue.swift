@@ -4,8 +4,10 @@ import Model
 
 /// Read requests from clients and peers, started in order.
 ///
-/// The log thread starts one read at a time. Between two reads, it checks whether it has records to write. The queue
-/// needs no limit: each loop limits its sessions' reads (``ServiceQueues``), and each peer connection has only a few.
+/// The log thread starts one read at a time, and checks for records to write in between.
+///
+/// The queue needs no size limit, because its sources are limited. Each event loop caps the reads of its clients
+/// (``ServiceQueues``), and each peer connection has only a few reads in progress.
 struct ReadQueue {
     typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
 
@@ -32,8 +34,7 @@ struct ReadQueue {
     private var ready = Deque<Read>()
     private var untilAppended: [Read] = []
     private var untilRepaired: [Read] = []
-    /// The state of the log when the waiting reads were last tried. The reads are tried again only after the state
-    /// changes.
+    /// The log's state at the last attempt to answer the waiting reads. They are retried only when this state changes.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
 
     /// The queue of the thread that reads segments.

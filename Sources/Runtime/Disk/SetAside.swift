@@ -5,10 +5,10 @@ import Model
 /// Moves a node's data into a subfolder after the cluster has removed the node. A new node can then start in the same
 /// directory.
 ///
-/// Nothing is deleted. All `.roost` files are moved, except the file that only reserves disk space.
+/// Nothing is deleted. All `.roost` files are moved, except the placeholder file that reserves disk space.
 ///
-/// The identity file is moved last. If the process crashes during the move, the next start still finds the identity of
-/// the removed node, and moves the remaining files.
+/// The identity file is moved last. After a crash during the move, the next start therefore still sees that the
+/// directory belongs to a removed node, and finishes the move.
 enum SetAside {
     /// The name of the subfolder that receives the data of the node with this identity.
     static func folder(of identity: IdentityFile) -> String { "set-aside-\(identity.node)-\(identity.epoch)" }

@@ -17,7 +17,7 @@ struct ClientBranches {
         entries.insert((branch, connection, form), at: branchIndex)
     }
 
-    /// Removes a branch and returns its session.
+    /// Unregisters an additional session (a branch) of the connection, and returns the session's id.
     mutating func remove(_ branch: BranchID) -> ConnectionID? {
         let branchIndex = position(of: branch)
         guard branchIndex < entries.count, entries[branchIndex].branch == branch else { return nil }

@@ -13,8 +13,8 @@ package enum ConnectionStage: Sendable {
     case closed
 }
 
-/// A client's connection. It reads from a ``BareSocket``, or is the last handler of a channel. It receives live
-/// messages through the ``Hub``. Confined to its loop.
+/// A client's connection. It reads either directly from a ``BareSocket`` or as the last handler of a SwiftNIO channel.
+/// It receives live messages through the ``Hub``. Confined to one event loop.
 ///
 /// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
 /// sent at the end of the event loop's current iteration (see ``Outbound``). If the queued output exceeds the high
@@ -30,8 +30,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// The output for a slow client that did not fit into the normal queue, `outbound`. The backlog is sent after
-    /// everything in `outbound`. The connection counts as congested until the whole backlog is written.
+    /// Overflow output for a slow client, sent after everything in the main queue, `outbound`. The connection is
+    /// congested until the backlog is empty.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -53,9 +53,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether the node is holding back all output, including the upgrade response, until the client's initial
-    /// subscriptions are active. This way, the client is already subscribed when its connection opens, and cannot miss
-    /// a message.
+    /// Whether all output, including the upgrade response, is held back until the client's initial subscriptions are
+    /// active. Without this, the client could miss messages published just after it sees the connection open.
     private(set) var isOutputHeld = false
 
     init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
@@ -67,7 +66,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         self.form = loop.encoder.index(of: form)
     }
 
-    /// Called for a new connection on a channel, and when the bare socket of an open connection moves to a channel.
+    /// Called when a new connection starts on a SwiftNIO channel, or when an open connection switches from a
+    /// ``BareSocket`` to a channel.
     func handlerAdded(context: ChannelHandlerContext) {
         permit = loop.sessionlessChannels.removePermit(of: context.channel)
         if opening == nil { transport = .channel(context) } else { open(on: .channel(context)) }
@@ -79,8 +79,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         self.opening = nil
         self.transport = transport
         if !opening.isSecure { outbound = Outbound(descriptor: transport.descriptor) }
-        // The upgrade response (`greeting`) must be the first thing that the client receives. `loop.open` calls the
-        // closure and then sends a notice to the client, so the response must be queued inside the closure.
+        // Queue the upgrade response (`greeting`) inside the closure. `loop.open` sends the client a notice right after
+        // the closure returns, and the response must come first.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -110,15 +110,16 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// Whether some of the client's input or requests are postponed, so that the loop can serve its other clients
-    /// first. Even if the socket closes, the session stays open and keeps its permit until the postponed work is done.
+    /// Whether some of the client's input or requests are waiting while the event loop serves other clients. The
+    /// session stays open until this work is done, even if the socket closes, and still counts towards the connection
+    /// limits.
     var hasPostponedWork: Bool { false }
 
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
-    /// Ends the session by calling ``disconnected()``. Returns false, and does nothing, if the loop must serve its
-    /// other clients first.
+    /// Ends the session and returns true. If the event loop must serve other clients first, does nothing and returns
+    /// false.
     func disconnectIfLoopHasTime() -> Bool {
         disconnected()
         return true
@@ -153,14 +154,14 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private func transportClosed() {
         transport = nil
         closeTimer.take()?.cancel()
-        // Stop writing to the descriptor, which may already belong to another connection. The client's remaining
-        // requests could otherwise cause a message to be sent there.
+        // The system may already have reused the descriptor for another connection. Block writes to it, because this
+        // client's remaining requests can still produce output.
         if let connection { loop.directSender.disallow(connection) }
         _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
-        // The session outlives its socket, and must still count towards the limit of the client's address. For a client
-        // behind a proxy, that count ended with the socket, so let the permit count the address again.
+        // The session outlives its socket, and must keep counting towards the per-address limit. A client behind a
+        // proxy stopped being counted when the socket closed, so count it again.
         permit = permit?.countingTowards(address)
         finishPostponedWork()
     }
@@ -212,7 +213,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// The additional sessions of this connection. See ``BranchID``.
     var branchConnections: [ConnectionID] { [] }
 
-    /// The approximate bytes of input and output that the connection holds, apart from its sessions in the broker.
+    /// The approximate size in bytes of the connection's buffered input and output. Excludes the memory that its
+    /// sessions use in the broker.
     var heldBytes: Int { queuedBytes + (backlog?.byteCount ?? 0) + dialect.heldBytes }
 
     /// Called when output is no longer congested.
@@ -221,8 +223,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Sends a notice to the client.
     func notify(_ notice: Notice) {}
 
-    /// Called by fan-out after it has written the shared bytes of a message. Writes the bytes that end the event for
-    /// this client, if its protocol has any.
+    /// Writes the per-client suffix of a message, if the protocol has one. Called after the part of the message that is
+    /// the same for all clients has been written.
     func writeEnding(of item: Sequenced) {}
 
     func reply(_ reply: Reply, to reference: RequestReference) {}

@@ -22,9 +22,8 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// A connection limit may be exceeded by up to `connectionMargin` connections, so that the extra clients can be
-    /// sent an error response. Once that margin is used up, this method returns nil, and the caller must close the
-    /// connection at once.
+    /// Up to `connectionMargin` connections beyond a limit still get a permit, so that the node can send them an error
+    /// response. After that, this method returns nil, and the caller must close the connection at once.
     func accept(_ peer: NetworkAddress?) -> ConnectionPermit? {
         let address = peer.flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -36,12 +35,10 @@ final class AdmissionControl: Sendable {
         return nil
     }
 
-    /// Decides whether an upgrade is allowed. If the connection comes from a trusted proxy, the per-address limit
-    /// applies to the client address that the proxy reports. The connection is counted for that address until it
-    /// closes.
+    /// Decides whether a WebSocket upgrade is allowed. Behind a trusted proxy, the per-address limit applies to the
+    /// forwarded client address, for as long as the connection is open.
     ///
-    /// - Returns: the reason for a refusal and how long the client should wait before it retries; nil if the upgrade is
-    ///   allowed.
+    /// - Returns: nil if the upgrade is allowed. Otherwise, the reason for the refusal and the delay before a retry.
     func admit(
         forwardedFor lines: [String], on transport: Transport
     ) -> (reason: UpgradeRefusalReason, retryAfter: Duration)? {
@@ -78,11 +75,11 @@ final class AdmissionControl: Sendable {
         return true
     }
 
-    /// Counts an HTTP request from a trusted proxy towards the connection limit of the client behind the proxy.
-    /// Otherwise, one client could occupy all connections of the node with slow requests. It could even disconnect from
-    /// the proxy while those requests run.
+    /// Counts a proxied HTTP request as one connection of the client behind the trusted proxy. Without this limit, one
+    /// client could use up all of the node's connections by sending slow requests through the proxy.
     ///
-    /// - Returns: the address to pass to ``endRequest(of:)`` when the request has finished; nil if it is not counted.
+    /// - Returns: the address to pass to ``endRequest(of:)`` when the request has finished; nil if the request is not
+    ///   counted.
     /// - Throws: a refusal if the client's address is at its limit.
     func beginRequest(from peer: NetworkAddress?, forwardedFor lines: @autoclosure () -> [String]) throws(Refusal)
         -> NetworkAddress?
@@ -97,7 +94,7 @@ final class AdmissionControl: Sendable {
 
     func endRequest(of address: NetworkAddress) { counter.leave(address) }
 
-    /// The address under which a proxy's client is counted; nil if the client's address is unknown or exempt.
+    /// The key for the per-address limit of a client behind a proxy; nil if the client's address is unknown or exempt.
     private func countedAddress(ofForwarded address: NetworkAddress?) -> NetworkAddress? {
         guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return nil }
         return address.subscriber

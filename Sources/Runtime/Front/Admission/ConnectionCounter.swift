@@ -69,7 +69,8 @@ final class PermitHolder: Sendable {
 
     private let state = Mutex(State())
 
-    /// Takes over the permit. Ends it at once if the work has already finished.
+    /// Keeps the permit until the connection's work has finished. If the work is already done, releases the permit at
+    /// once.
     func hold(_ permit: ConnectionPermit) {
         state.withLock { state in
             if state.isFinished { permit.end() } else { state.permit = permit }

@@ -1,16 +1,16 @@
 import NIOCore
 
-/// Closes connections that do not send the head of their first HTTP request in time. Confined to its loop.
+/// Closes connections that do not send the headers of their first HTTP request in time. Confined to one event loop.
 ///
-/// All connections have the same timeout, so they expire in the order of their arrival and can share one timer. A
-/// timer for each connection would be slow: SwiftNIO searches all timers of a loop to cancel one.
+/// All connections have the same timeout, so they expire in the order of their arrival and can share one timer. One
+/// timer per connection would be slow, because SwiftNIO cancels a timer by searching all timers of the event loop.
 final class HeadTimeouts {
     /// A connection's number. Connections are numbered in the order of their arrival.
     typealias Ticket = UInt64
 
     private let port: FrontPort
     private let timeout: TimeAmount
-    /// The connections that have not sent a request head yet. Their number is bounded by the connection limit.
+    /// The connections that have not sent their HTTP request headers yet. Bounded by the connection limit.
     private var waiting: [Ticket: (sniffer: Sniffer, deadline: NIODeadline)] = [:]
     /// The ticket of the connection that has waited longest; equal to `next` if no connection is waiting.
     private var oldest: Ticket = 0

@@ -10,7 +10,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The furthest retry time given to a refused client so far. The next refused client gets a later time.
+    /// The latest retry time handed out so far. The next client to be refused is told to retry after this time.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {
@@ -24,8 +24,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // So many clients are waiting that this client's retry time would be more than `longestDelay` away. Give
-            // the client a random delay of up to `longestDelay` instead.
+            // So many clients are waiting that the next free retry time is more than `longestDelay` away. Use a random
+            // delay of up to `longestDelay` instead.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }
