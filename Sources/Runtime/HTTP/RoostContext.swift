@@ -2,7 +2,7 @@ import Hummingbird
 import Logging
 import NIOCore
 
-/// The context of one HTTP request. Its channel determines which event loop and shard handle the request.
+/// The context of one HTTP request. The request's NIO channel determines which event loop and shard handle it.
 struct RoostContext: RequestContext {
     var coreContext: CoreRequestContextStorage
     let channel: any Channel

@@ -1,7 +1,7 @@
 import CZlib
 import NIOCore
 
-/// A file that is built into the program, prepared for HTTP.
+/// A file that is built into the executable and served over HTTP.
 package struct StaticFile: Sendable {
     package let plain: ByteBuffer
     /// The content in the gzip format (RFC 1952).

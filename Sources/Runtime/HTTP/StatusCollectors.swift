@@ -4,7 +4,7 @@ import Model
 /// Collects the node's status for HTTP requests. Concurrent requests share the work, so a flood of requests does not
 /// flood the event loops and the control plane.
 struct StatusCollectors: Sendable {
-    /// The figures of the client event loops, summed. They are available only when every loop has answered.
+    /// Collects the statistics of the event loops that serve clients. It waits for every loop, then adds them up.
     let figures: SharedCollector<FrontFigures>
     /// All metrics, in the text format of Prometheus.
     let metrics: SharedCollector<String>
@@ -33,7 +33,8 @@ struct StatusCollectors: Sendable {
 
 /// Computes a value once for many concurrent callers. Only one computation runs at a time.
 ///
-/// A caller that arrives during a computation waits for the next one, so it never gets a value from before its call.
+/// If a computation is already running when a caller arrives, the caller waits for the next computation. This way it
+/// never gets a stale value.
 actor SharedCollector<Value: Sendable> {
     private let collect: @Sendable () async -> Value
     /// The callers that wait for the next value. Each HTTP connection adds at most one entry, so the limit on
@@ -43,7 +44,7 @@ actor SharedCollector<Value: Sendable> {
 
     init(_ collect: @escaping @Sendable () async -> Value) { self.collect = collect }
 
-    /// Returns a value whose computation started after this call.
+    /// Returns a fresh value. The computation of the value starts after this call is made.
     func next() async -> Value {
         await withCheckedContinuation { (continuation: CheckedContinuation<Value, Never>) in
             waiting.append(continuation)

@@ -4,7 +4,7 @@ import Synchronization
 
 /// The event loops that serve clients.
 final class ClientLoops: Sendable {
-    /// Maps each loop's index to the handle through which other threads call that loop.
+    /// The handles that other threads use to call the event loops, keyed by loop index.
     private let ports = Mutex<[Int: FrontPort]>([:])
     private let ordered = Mutex<[FrontPort]>([])
 
@@ -42,7 +42,7 @@ final class ClientLoops: Sendable {
         for port in all { port.presenceChanged(events) }
     }
 
-    /// Tells all loops which other nodes are alive according to the cluster, and which of those this node cannot reach.
+    /// Tells all event loops which peers are alive, including the ones that this node cannot reach.
     func reportPeers(_ peers: LivingPeers) {
         for port in all { port.peersChanged(peers) }
     }

@@ -6,8 +6,8 @@ package struct ClusterStatus: Sendable, Equatable {
     package let identity: NodeIdentity
     /// All known members including this node, sorted by name.
     package let members: [Member]
-    /// A summary of the records that this node holds. Records are stored in numbered sequences (journals), and the
-    /// vector has the position of the last record in each journal.
+    /// How far this node's copy of the data has advanced: the position of the last record in each journal. A journal is
+    /// a numbered sequence of records.
     package let vector: VersionVector
     /// A hash of `vector`. Nodes that hold the same records have the same digest.
     package let digest: UInt64
@@ -27,8 +27,8 @@ package struct ClusterStatus: Sendable, Equatable {
         /// The address at which clients connect without TLS. With TLS, they use `tlsListen`.
         package let listen: HostPort?
         package let tlsListen: HostPort?
-        /// How many of this node's records the member has not confirmed yet. 0 for this node; nil if this node was
-        /// never connected to the member.
+        /// The replication lag: how many of this node's records the member has not confirmed yet. It is 0 if the member
+        /// is this node, and nil if the two have never been connected.
         package let lag: UInt64?
         /// Whether this node is connected to the member.
         package let isConnected: Bool

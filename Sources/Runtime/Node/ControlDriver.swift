@@ -7,11 +7,11 @@ import Synchronization
 /// What the control plane can ask the rest of the node to do.
 package protocol ControlPlaneHost: AnyObject, Sendable {
     var bus: NanomsgBus { get }
-    /// Tells the membership which members an operator has removed.
+    /// Tells the membership protocol that an operator has removed these nodes.
     func removeMembers(_ nodes: Set<NodeID>)
     /// Reads records from the log, to send them to a peer. The reply is nil if the log cannot be read.
     func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void)
-    /// Reads the ring buffer of a memory topic for a peer.
+    /// Reads messages of an in-memory topic from its ring buffer, to send them to a peer.
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
     /// Repairs the local log with records that were fetched from peers.
     func restore(_ records: [Record])
@@ -22,14 +22,13 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     /// Passes presence events to every client event loop: a user joined, left, changed state, or started or stopped
     /// typing.
     func reportPresence(_ events: [PresenceEvent])
-    /// Tells every client event loop which other nodes are alive according to the cluster, and which of those this node
-    /// cannot reach.
+    /// Tells every client event loop which peers are alive, including the ones that this node cannot reach.
     func reportPeers(_ peers: LivingPeers)
-    /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
+    /// Passes a message from another node to the local event loop with the index `loop`.
     ///
-    /// A nil `peer` means that `loop` itself sent the message, and gets it back because it could not be delivered.
+    /// If `peer` is nil, this is an undeliverable message that is being returned to the loop that sent it.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
-    /// Reports the oldest version of the inter-node wire format that a living member uses.
+    /// Reports the oldest wire format version among the live members of the cluster.
     func reportLowestWireVersion(_ version: UInt8)
     /// Reports that another running process uses this node's id.
     func reportConflict()
@@ -51,21 +50,21 @@ package final class ControlDriver: Sendable {
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
-        /// Records that are newer than everything in `inputs`. They are collected here and later become a single input,
-        /// so that peers get them in one frame.
+        /// The records that were queued after the last element of `inputs`. They are later merged into one input, so
+        /// that peers get them in one frame.
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
-        /// Whether there is a replication connection (a lane) to any peer.
+        /// Whether this node has a replication connection to any peer.
         var hasLanes = false
-        /// Whether a `.synced` input (records are now on disk) was queued without waking the control loop.
+        /// Whether the inbox holds a notification of a disk sync for which the control loop has not been woken.
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
         /// When the loop last began to process the inbox.
         var lastRun: MonotonicTime
 
-        /// Records can be queued without waking the control loop, but only up to this many bytes: 1 MiB.
+        /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
 
         init(at now: MonotonicTime) { lastRun = now }
@@ -88,8 +87,8 @@ package final class ControlDriver: Sendable {
             return exchange(&inputs, with: [])
         }
 
-        /// Requests a wakeup of the control loop if `isUrgent` is true. Returns true if the caller must now wake the
-        /// loop. Returns false if `isUrgent` is false or a wakeup is already pending.
+        /// Returns true if the caller must wake the control loop: the input is urgent, and no wakeup is pending yet.
+        /// The wakeup then counts as pending.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
             guard isUrgent, !isWakeRequested else { return false }
             isWakeRequested = true
@@ -182,8 +181,8 @@ package final class ControlDriver: Sendable {
 
     /// Reports that all records up to a local sequence number are durable.
     ///
-    /// The control loop is woken only if a peer is connected or a publisher waits for this sync (`isAwaited`).
-    /// Otherwise the notification stays queued until the next input arrives or ``wakeForPendingSync()`` is called.
+    /// This wakes the control loop if a peer is connected, or if a publisher is waiting (`isAwaited`). Otherwise the
+    /// report stays queued until something else wakes the loop, such as ``wakeForPendingSync()``.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
             inbox.append([.synced(through: sequence)])
@@ -194,7 +193,8 @@ package final class ControlDriver: Sendable {
         if mustWake { wake() }
     }
 
-    /// Wakes the loop if a sync notification is queued. Call it after a client has started to wait for replication.
+    /// Wakes the control loop if it has yet to process a report of a disk sync. Call this when a client has started to
+    /// wait for replication.
     func wakeForPendingSync() {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
     }
@@ -265,8 +265,8 @@ package final class ControlDriver: Sendable {
         let core = core.value
         guard core.host != nil else { return }
         let now = core.clock().monotonic
-        // Process the inbox twice. Handling a peer's frame in the first pass can add the frame's records to the inbox.
-        // The second pass handles those records at once, which saves another wakeup.
+        // Process the inbox twice. If the first pass handles a frame from a peer, the frame's records may be added to
+        // the inbox. The second pass picks them up without another wakeup.
         for isFirstPass in [true, false] {
             let inputs = inbox.withLock { inbox in
                 inbox.isWakeRequested = isFirstPass
@@ -296,8 +296,8 @@ package final class ControlDriver: Sendable {
         if isLate { wake() }
     }
 
-    /// Combines consecutive changes to the set of subscribed topics (the *interest*) into one input. Does the same for
-    /// consecutive presence changes. This matters because a client may subscribe to thousands of topics at once.
+    /// Merges consecutive subscription changes into one input, and does the same for presence changes. This saves work
+    /// when a client subscribes to thousands of topics at once.
     private static func merged(_ inputs: [ControlPlane.Input]) -> [ControlPlane.Input] {
         guard inputs.count > 1 else { return inputs }
         var merged: [ControlPlane.Input] = []

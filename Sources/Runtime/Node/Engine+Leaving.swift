@@ -21,8 +21,8 @@ extension Engine {
         return await refusalOfOldVersions()
     }
 
-    /// Prepares this node to leave the cluster: stops accepting messages, and waits until every living member holds all
-    /// of this node's data. Returns an error on timeout.
+    /// Prepares this node to leave the cluster. It stops accepting messages, and waits until every live member has a
+    /// copy of its data. Returns an error on timeout.
     func handOver() async -> Refusal? {
         ledger.setClosed("this node is leaving the cluster: use another one")
         control.post(.leaving)
@@ -57,7 +57,7 @@ extension Engine {
 }
 
 extension ControlPlane {
-    /// Whether every living member has synced all records that this node has synced.
+    /// Whether every record on this node's disk is also on the disk of every live member.
     func isHandedOver(at now: MonotonicTime) -> Bool {
         let others = members.filter { $0.id != membership.local.id && $0.state.isLiving }
         return !others.isEmpty

@@ -36,8 +36,8 @@ extension Engine {
         }
     }
 
-    /// Adds a record that removes a member. Returns a local sequence number: the removal is durable once the log is
-    /// synced up to that number.
+    /// Writes a member's removal to the log, and returns the local sequence number. The removal is durable once the log
+    /// is synced up to that number.
     func record(_ departure: DepartureRecord) -> UInt64 {
         let now = settings.clock().wall
         return ledger.sequence(from: nil) { sequencer, batch in
@@ -103,8 +103,8 @@ extension Engine {
         return nil
     }
 
-    /// Returns a refusal if a living member uses a wire format older than `version`. Call it before writing a kind of
-    /// record that older versions cannot read.
+    /// Returns a refusal if any live member uses a wire format older than `version`. Call it before you write a record
+    /// that older versions cannot read.
     func refusalOfOldVersions(
         _ version: UInt8 = WireVersions.departures, _ what: String = "members can be removed"
     ) async -> Refusal? {

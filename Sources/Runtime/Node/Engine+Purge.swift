@@ -27,8 +27,8 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names of deleted topics once there are too many. It does so only if every member is alive and runs a
-    /// version that supports purging. (An operator can request a purge even while some members are down.)
+    /// Purges the names of deleted topics once there are too many. Unlike a purge that an operator requests, this
+    /// automatic purge waits until all members are alive. All members must also run a version that supports purging.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

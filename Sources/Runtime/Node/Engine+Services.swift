@@ -78,9 +78,9 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Passes a message from an event loop on `peer` to the event loop `loop` on this node.
+    /// Passes a message from another node to the local event loop with the index `loop`.
     ///
-    /// A nil `peer` means that `loop` itself sent the message, and gets it back because it could not be delivered.
+    /// If `peer` is nil, this is an undeliverable message that is being returned to the loop that sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
@@ -230,7 +230,8 @@ extension Engine: NodeServices {
 }
 
 extension ClusterStatus.Member {
-    /// A member known to the membership protocol, with the state of the connection to it.
+    /// Describes a member that the membership protocol knows. `lane` is the state of this node's connection to the
+    /// member.
     init(_ member: Member, lane: LaneStatus?, own: NodeID, hasDeparted: Bool) {
         self.init(
             id: member.id, name: member.name, state: "\(hasDeparted ? .left : member.state)",

@@ -33,7 +33,8 @@ package final class Engine: Sendable {
     let usage: ProcessUsage
     private let counting: Mutex<Task<Void, Never>?>
     let isStopping = Atomic<Bool>(false)
-    /// The current users file. It limits the rights that schedules run with.
+    /// The current users file. A schedule runs with its creator's rights, so it loses any right that this file no
+    /// longer grants to the creator.
     let users = InUse(UserFile())
     private let runner = Mutex<ScheduleRunner?>(nil)
 
@@ -153,8 +154,10 @@ package final class Engine: Sendable {
         return (empty, next, log, nothing)
     }
 
-    /// Joins the cluster. Contacts the nodes in the `join` setting, waits for their list of topics, members and
-    /// schedules (see ``StartupWait``), and then starts to run schedules. The wait ends early if `isOver` returns true.
+    /// Joins the cluster, and then starts to run schedules.
+    ///
+    /// It contacts the nodes in the `join` setting, and waits until they have sent their topics, members and schedules
+    /// (see ``StartupWait``). The wait ends early if `isOver` returns true.
     package func join(unless isOver: () -> Bool) async throws {
         if !settings.join.isEmpty {
             membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
@@ -173,14 +176,14 @@ package final class Engine: Sendable {
             }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
-            // If joining is slow, start running schedules before it finishes. The peers already expect this node to run
-            // its share of them, and a run that is later than `misfireWindow` is skipped.
+            // If joining is slow, start the scheduler early. The peers already leave some schedules to this node, and a
+            // scheduled publish is skipped if it is more than `misfireWindow` late.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
         }
     }
 
-    /// Logs what the node still lacks when it stops waiting for its peers.
+    /// Logs the reason if the node has stopped waiting for its peers before it has caught up with them.
     private func report(_ lag: RegistryLag) {
         switch lag {
         case .noPeer where !settings.join.isEmpty:
@@ -274,8 +277,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs a warning when the system clock jumps. The node's own clock does not follow the jump at first. Logs a
-    /// notice when the two clocks agree again.
+    /// Logs a warning when the system clock jumps. The node ignores such a jump at first. This also logs a notice once
+    /// the node follows the system clock again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

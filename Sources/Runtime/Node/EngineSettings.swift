@@ -24,7 +24,7 @@ package struct EngineSettings: Sendable {
     /// Largest message that a client may send, in bytes.
     package let messageLimit: Int
     package let replicas: Int
-    /// The wire format versions to use with peers. Tests lower this to act as an older build.
+    /// The wire format versions to use with peers. Tests lower this to simulate an older build.
     package var versions = WireVersions.spoken
     package var sequencer = SequencerSettings()
     package var log = LogSettings()

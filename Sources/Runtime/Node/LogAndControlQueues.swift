@@ -33,8 +33,8 @@ final class LogAndControlQueues: RecordQueues {
                 preconditionFailure("connect must be called before anything is sequenced")
             }
             let bytes = LogLoop.cost(of: batch)
-            // Enqueue the batch for the control plane first. A log thread that is already awake can sync the batch at
-            // any moment, and the control plane must not hear of that sync before it has the batch.
+            // Give the batch to the control plane before the log thread. Otherwise the log thread could sync the batch
+            // and report that sync to the control plane before the control plane has the batch.
             if control.enqueue(sequenced: batch, bytes: bytes) { state.mustWakeControl = true }
             if log.enqueue(batch, bytes: bytes) { state.mustWakeLog = true }
         }

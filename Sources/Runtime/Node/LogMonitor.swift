@@ -34,9 +34,12 @@ final class LogMonitor: LogObserver {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // Wake the control plane if an event loop waits for replication. Checking `isAwaited` is not enough: a
-            // client can publish a message without waiting, then resend it and ask for a `replicated` ack. If an event
-            // loop starts waiting after this sync, that loop wakes the control plane itself.
+            // Wake the control plane if a publisher is waiting for a `replicated` ack.
+            //
+            // `isAwaited` can miss such a publisher, because it reflects only the original publish. A client may
+            // publish without asking for an ack, and then resend the same message with a request for one.
+            //
+            // If a publisher starts to wait after this point, its event loop wakes the control plane.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -1,14 +1,14 @@
 import DequeModule
 import Model
 
-/// The sending side of the connection to one peer: a nanomsg `NN_PUSH` socket, the encryption, and the queue. Used by
-/// ``BusSender`` only.
+/// The sending side of the connection to one peer. It queues frames, encrypts them and writes them to a nanomsg
+/// `NN_PUSH` socket. Only ``BusSender`` uses it.
 final class BusLane {
     let node: NodeID
     /// The peer's address.
     private(set) var hostPort: HostPort
-    /// When the next handshake message (hello) is due. Hellos are only scheduled while there is no session with the
-    /// peer.
+    /// When to send the next handshake message (hello). Once there is a session with the peer, this is
+    /// `.distantFuture`.
     private(set) var helloTime: MonotonicTime
     /// Whether the socket cannot accept more data at present.
     private(set) var isBlocked = false
@@ -85,16 +85,16 @@ final class BusLane {
         return true
     }
 
-    /// Queues a hello ahead of all frames, replacing any unsent hello.
+    /// Queues a handshake message (hello) ahead of all frames. It replaces any hello that is still queued.
     func enqueue(_ hello: LinkHello) {
         self.hello = hello
     }
 
-    /// Whether this node may answer another handshake message (hello) from the peer. If so, counts the answer against
-    /// the rate limit.
+    /// Checks the rate limit for answering the peer's handshake messages (hellos). If an answer is allowed, counts it
+    /// and returns true.
     func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
-    /// Schedules the next hello, with exponential backoff.
+    /// Schedules the next handshake message (hello), with exponential backoff.
     func scheduleNextHello(from now: MonotonicTime, settings: BusSettings) {
         helloTime = now + helloPause
         helloPause = min(helloPause * 2, settings.helloIntervalLimit)

@@ -8,7 +8,7 @@ final class BusConnection {
     let source: NetworkAddress?
     /// When the connection was accepted, or when it last delivered valid data.
     fileprivate(set) var heard: MonotonicTime
-    /// The peer, once it has authenticated; nil before.
+    /// The peer's ID; nil until the peer has authenticated.
     fileprivate(set) var node: NodeID?
     /// Whether a data frame has arrived. Only a data frame proves that the real peer is on this connection. A handshake
     /// message (hello) is no proof, because an attacker could have replayed it.
@@ -49,7 +49,7 @@ final class BusPort {
     private var hasPendingConnections = false
     private var buffer = [UInt8](repeating: 0, count: 256 * 1_024)
     private var acceptsFrom = MonotonicTime.zero
-    /// Number of connections closed because they did not authenticate, since the last ``drainUnprovenCount()``.
+    /// How many unauthenticated connections the port has closed since the last call of ``drainUnprovenCount()``.
     private var unprovenCount = 0
 
     /// - Parameter listener: the socket that ``listen(on:settings:)`` returned. The port owns this socket, and closes
@@ -92,9 +92,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// If the peer now has too many connections, closes one of its other connections. The first choice is a connection
-    /// that has carried only handshake messages (hellos), because an attacker could have replayed those. Among equal
-    /// candidates, the one that has been silent longest is closed.
+    /// If the peer now has too many connections, this closes the one that has been silent longest. However, connections
+    /// that have carried only handshake messages (hellos) are closed first, because an attacker could have replayed
+    /// those messages.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }
@@ -168,8 +168,8 @@ final class BusPort {
         }
     }
 
-    /// The next connection to close: the oldest unauthenticated connection from the address that has the most
-    /// unauthenticated connections.
+    /// The next connection to close. Unauthenticated connections are grouped by address, and this is the oldest one in
+    /// the largest group.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

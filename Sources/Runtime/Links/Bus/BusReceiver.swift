@@ -32,9 +32,10 @@ final class BusReceiver {
         port.close()
     }
 
-    /// Decides whether to buffer a long frame that has arrived only in part. To keep unauthenticated senders from using
-    /// up memory, only handshake messages (hellos) and frames of open sessions are buffered. Other frames are skipped
-    /// and counted as dropped.
+    /// Decides whether to buffer a partly received frame until the rest arrives.
+    ///
+    /// Handshake messages (hellos) and frames that belong to an open session are buffered. All other frames are dropped
+    /// and counted, so that unauthenticated senders cannot use up memory.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)
@@ -108,7 +109,7 @@ final class BusReceiver {
         let needsHello = hasUnknownBoot
         bus.state.withLock { state in
             state.counters.add(counted)
-            // A frame arrived from an unknown process, which may be a peer that has restarted. Send a hello at once to
+            // The frame came from an unknown process, perhaps a peer that has restarted. Start a handshake at once to
             // open a new session.
             if needsHello { state.commands.append(.sendHellos) }
         }

@@ -7,16 +7,17 @@ import Synchronization
 final class BusSender {
     /// Maximum number of frames that are sent to one peer before the sender continues with the next peer.
     private static let turn = 64
-    /// The minimum interval between two ``BusState/Command/sendHellos`` commands. A command that comes sooner is
-    /// ignored. This limits the handshake messages (hellos) that are sent outside the regular schedule.
+    /// Rate limit for the ``BusState/Command/sendHellos`` command, which triggers extra handshake messages. After one
+    /// such command, further ones are ignored for this long.
     private static let extraHelloInterval = Duration.milliseconds(200)
 
     private let bus: BusCore
     private let hellos: HelloSealer
     private var lanes: [NodeID: BusLane] = [:]
-    /// The counter for the first frame of the next session. It is higher than every counter that an ended session has
-    /// used. Counters cannot restart at 1: after a disconnect, the new session may get the same key as the old one, and
-    /// a counter must never be used twice with the same key.
+    /// The counter for the first frame of the next session. It is higher than all counters of past sessions.
+    ///
+    /// Encryption must never use the same counter twice with one key. A new session may get the same key as an earlier
+    /// one, so its counter cannot restart at 1.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []
@@ -39,8 +40,8 @@ final class BusSender {
     /// Executes the queued commands, and sends a limited number of frames to each peer. Returns what to wait for next,
     /// or nil once the bus is closed.
     ///
-    /// - Parameter ready: the descriptors that became readable during the last pause. That is how nanomsg signals that
-    ///   a socket can send again.
+    /// - Parameter ready: the descriptors that the last poll reported as readable. nanomsg makes a descriptor readable
+    ///   when its socket can send again.
     func advance(unblocking ready: [Int32]) -> Pause? {
         for lane in lanes.values where ready.contains(lane.pollDescriptor) { lane.unblock() }
         let now = LinkClock.now()
@@ -174,7 +175,7 @@ final class BusSender {
     }
 
     /// Waits until nanomsg has passed all data to the kernel, because closing a nanomsg socket drops unwritten data.
-    /// When a socket is ready to send again, its buffer is empty.
+    /// nanomsg reports a socket as ready to send only when its buffer is empty, so this polls for that state.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

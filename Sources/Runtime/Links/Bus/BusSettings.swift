@@ -7,8 +7,8 @@ package struct BusSettings: Sendable {
     package var receiveLimit = 2 * 1024 * 1024
     /// Size of the socket buffers of each connection in bytes. Default 1 MiB.
     package var socketBuffer = 1024 * 1024
-    /// `NN_RECONNECT_IVL`, the interval between attempts to reconnect. Default 100 ms. The exponential backoff of
-    /// nanomsg is disabled, because the library never resets it.
+    /// The interval between attempts to reconnect (`NN_RECONNECT_IVL`). Default 100 ms. The interval is fixed: Roost
+    /// disables nanomsg's exponential backoff, because nanomsg never resets the backoff.
     package var reconnectInterval = Duration.milliseconds(100)
     /// Maximum size of the queue for one peer in bytes, before encryption. Further frames are dropped. Default 4 MiB.
     package var queueLimit = 4 * 1024 * 1024
@@ -16,17 +16,17 @@ package struct BusSettings: Sendable {
     package var peerLimit = 1024
     /// Maximum number of incoming connections that have not authenticated. Default 256.
     package var unauthenticatedLimit = 256
-    /// How long a new connection may take to authenticate. Default 5 s. For comparison, a peer without a session sends
-    /// a handshake message (hello) at least once per second.
+    /// How long a new connection may take to authenticate. Default 5 s. That allows several attempts, because a
+    /// connecting peer repeats its handshake message at least once per second.
     package var authenticationTimeout = Duration.seconds(5)
     /// How long an incoming connection may be silent before it is closed. The peer then reconnects. Default 60 s.
     package var idleTimeout = Duration.seconds(60)
     /// Maximum number of authenticated incoming connections from one peer. Default 2.
     package var connectionsPerPeer = 2
-    /// How long the bus waits after its first handshake message (hello) to a peer before it sends another one. The wait
-    /// doubles with each further hello, until a session opens. Default 200 ms.
+    /// The initial interval between handshake messages (hellos) to a peer. It doubles after each hello, until a session
+    /// opens. Default 200 ms.
     package var helloInterval = Duration.milliseconds(200)
-    /// Longest interval between hellos. Default 1 s.
+    /// Maximum interval between handshake messages (hellos) to a peer. Default 1 s.
     package var helloIntervalLimit = Duration.seconds(1)
     /// How many handshake messages (hellos) from one peer are answered in a burst. Default 8.
     package var answerBurst = 8
@@ -45,7 +45,7 @@ package struct BusSettings: Sendable {
 
 /// Why a bus cannot be opened.
 package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
-    /// The port must not be 0, because other nodes must know it.
+    /// The port is 0. A fixed port is required, because other nodes must know where to connect.
     case portZero
     /// Messages of the configured maximum size do not fit into a frame.
     case messageLimit(Int, receiveLimit: Int)
@@ -73,7 +73,7 @@ package enum BusEvent: Sendable, Equatable {
     case opened(NodeID, peerBoot: Boot, version: UInt8)
     /// An authenticated frame has arrived from a peer.
     case frame(NodeID, boot: Boot, [UInt8])
-    /// The send queue for this peer has room again after an overflow: it is now at most half full.
+    /// The send queue for this peer, which had overflowed, is now at most half full.
     case writable(NodeID)
     /// The owner of the bus has disconnected this peer. Nothing more is sent to the peer.
     case closed(NodeID)

@@ -39,9 +39,9 @@ struct BusState {
     var sessions: LinkSessions
     /// Commands that ``BusSender`` has not received yet.
     var commands: [Command] = []
-    /// The queue size for each peer. A peer has an entry only if the owner has asked the bus to connect to it.
+    /// The size of each peer's send queue. An entry is created when the bus is asked to connect to the peer.
     var queues: [NodeID: Queue] = [:]
-    /// Sessions that have ended. The receive thread must still remove its decryption state for them.
+    /// Ended sessions whose decryption state the receive thread has yet to remove.
     var ended: [LinkEnd] = []
     /// Traffic and dropped frames.
     var counters = LinkCounters()
@@ -74,7 +74,8 @@ struct BusState {
         }
     }
 
-    /// Reduces the queue size after frames were sent. Returns whether to report ``BusEvent/writable(_:)``.
+    /// Subtracts sent or dropped bytes from the size of a peer's queue. Returns true if the caller must report
+    /// ``BusEvent/writable(_:)``.
     mutating func release(_ bytes: Int, of node: NodeID, queueLimit: Int) -> Bool {
         guard var queue = queues[node] else { return false }
         queue.bytes = max(0, queue.bytes - bytes)
@@ -84,14 +85,14 @@ struct BusState {
         return writable
     }
 
-    /// Processes a verified hello and creates the resulting commands for ``BusSender``.
+    /// Processes a verified handshake message (hello), and queues the resulting commands for ``BusSender``.
     mutating func apply(_ hello: LinkHello) -> LinkSessions.Outcome {
         if let reason = sessions.refusal(of: hello) { return LinkSessions.Outcome(dropped: reason) }
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
         let outcome = sessions.apply(hello)
         if let peer = outcome.ended { ended.append(peer) }
-        // Open the session before answering the peer's hello, because the answer contains the counter of the session's
-        // first frame.
+        // Open the session first. The answer to the peer's handshake message must contain the counter of the new
+        // session's first frame.
         if outcome.opened { commands.append(.opened(hello.sender)) }
         if outcome.answer { commands.append(.answer(hello)) }
         return outcome

@@ -10,14 +10,14 @@ package struct FrameStream {
     package static let greeting: [UInt8] = [0, 0x53, 0x50, 0, 0, 0x51, 0, 0]
     /// The header that a `NN_PUSH` socket sends.
     private static let expected: [UInt8] = [0, 0x53, 0x50, 0, 0, 0x50, 0, 0]
-    /// How many bytes of an incomplete frame are needed to decide whether to buffer it.
+    /// This many bytes of a frame must arrive before the stream decides whether to buffer the frame or skip it.
     private static let probe = 64
 
     private let limit: Int
     private var isGreeted = false
     /// The bytes of an incomplete frame that have arrived so far, including the length prefix.
     private var unfinished: [UInt8] = []
-    /// How many bytes of a skipped frame are still to come.
+    /// The number of incoming bytes to discard, because they are the rest of a skipped frame.
     private var unwanted = 0
 
     /// - Parameter limit: maximum length of a frame, in bytes.

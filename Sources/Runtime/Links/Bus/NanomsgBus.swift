@@ -44,9 +44,10 @@ package final class NanomsgBus: Sendable {
     /// Traffic and dropped frames since the bus was created.
     package var counters: LinkCounters { core.state.withLock { $0.counters } }
 
-    /// Connects to a node, and sends handshake messages (hellos) until a session opens. If the node is already
-    /// connected, this reconnects only if the address has changed. Calls that would exceed ``BusSettings/peerLimit``
-    /// are ignored and counted as ``DropReason/unreachable``.
+    /// Connects to a node, and sends handshake messages (hellos) until a session opens. Calling it again for the same
+    /// node reconnects if the address has changed.
+    ///
+    /// A call that would exceed ``BusSettings/peerLimit`` is ignored and counted as ``DropReason/unreachable``.
     package func connect(_ node: NodeID, at hostPort: HostPort) {
         core.command { state in
             guard state.queues[node] != nil || state.queues.count < core.settings.peerLimit else {
@@ -84,8 +85,8 @@ package final class NanomsgBus: Sendable {
         if bytes <= Self.directSendLimit { sender.sendQueuedFrames() } else { core.wakeup.wake() }
     }
 
-    /// Sends the queued frames for at most ``BusSettings/drainTimeout``, then closes everything. Further calls do
-    /// nothing.
+    /// Closes the bus. It first waits up to ``BusSettings/drainTimeout`` for the queued frames to be sent. Further
+    /// calls do nothing.
     package func close() {
         let isFirst = core.state.withLock { state in
             guard !state.isClosing else { return false }

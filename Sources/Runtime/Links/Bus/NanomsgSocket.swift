@@ -57,8 +57,8 @@ struct NanomsgSocket: Sendable {
     /// This descriptor is readable while the socket can send.
     var sendDescriptor: Int32 { roost_nn_descriptor(socket, NN_SNDFD) }
 
-    /// Whether nanomsg has a connection. This changes at once if the peer's process dies, but not during a network
-    /// partition.
+    /// Whether nanomsg has a connection. It becomes false at once if the peer's process dies, but it stays true during
+    /// a network partition.
     var isConnected: Bool { nn_get_statistic(socket, Int32(NN_STAT_CURRENT_CONNECTIONS)) > 0 }
 
     /// Sends a chunk from ``allocate(_:)`` without blocking.

@@ -26,7 +26,7 @@ struct GossipAddress: Hashable, Sendable {
         self.bytes = bytes
     }
 
-    /// Maximum number of addresses that are used for one name.
+    /// Maximum number of addresses that are used from the DNS result for one host name.
     static let maximumPerName = 256
 
     /// Resolves a host and port to socket addresses. Returns them in the resolver's order, or an empty array if the

@@ -48,8 +48,8 @@ final class GossipAddressBook {
         return []
     }
 
-    /// Caches the result of a name lookup. If a hello was waiting for this lookup, returns the addresses to send it to.
-    /// Otherwise returns an empty array.
+    /// Caches the result of a name lookup. If a handshake was waiting for this lookup, returns the addresses to
+    /// contact. Otherwise returns an empty array.
     func resolved(_ hostPort: HostPort, to found: [GossipAddress], at now: MonotonicTime) -> [GossipAddress] {
         // If a name is temporarily unknown, keep its last addresses and look it up again soon.
         let addresses = found.isEmpty ? entries[hostPort]?.addresses ?? [] : found

@@ -34,9 +34,10 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// The packet counter at which the next session starts. It is higher than any counter that an ended session used.
-    /// This matters because an evicted session may reopen with the same key, and a counter must never be used twice
-    /// with one key.
+    /// The counter for the first packet of the next session. It is higher than all counters of past sessions.
+    ///
+    /// Encryption must never use the same counter twice with one key. An evicted session may reopen with the same key,
+    /// so its counter cannot restart at 1.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     /// The earliest time at which the next `.refused` event may be reported.
@@ -54,8 +55,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // `frameLimit: .max` turns off the check that a peer's largest message fits into this node's frames. Gossip
-        // does not need that check, because clients' messages travel only over the bus.
+        // Gossip never carries client messages, so the handshake need not check that a peer's largest message fits into
+        // a frame. `frameLimit: .max` turns that check off.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(
@@ -102,8 +103,8 @@ final class GossipLoop {
             send(sessions.hello(to: nil, firstCounter: freshCounter), to: address)
             return counters.drop(.noSession)
         }
-        // A silent peer may have lost its session, or may have missed the last step of the handshake. So send another
-        // hello.
+        // The peer is not answering. It may have lost its session or missed the last step of the handshake, so repeat
+        // the handshake.
         if peer.silentPackets >= core.settings.silentPacketLimit {
             send(sessions.hello(to: end, firstCounter: peer.sealer.nextCounter), to: address)
         } else {
@@ -200,9 +201,10 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Repeats the `.met` event for an existing session, to tell the membership protocol that the peer is reachable.
-    /// The protocol may have declared the peer dead during an outage. The event is rate-limited, because a replayed
-    /// hello can also trigger it.
+    /// Reports `.met` again for an existing session. The membership protocol may have declared the peer dead during an
+    /// outage, and this event tells it that the peer is reachable.
+    ///
+    /// The reports are rate-limited, because an attacker could trigger them by replaying a handshake message.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

@@ -11,14 +11,14 @@ package struct GossipSettings: Sendable {
     /// Maximum number of sessions. Above this limit, the session that has been silent longest is evicted. Default
     /// 1,024.
     package var peerLimit = 1024
-    /// How many handshake messages (hellos) are answered in a burst, from all senders together. Default 128.
+    /// Maximum burst of answers to handshake messages (hellos). All peers share this limit. Default 128.
     package var answerBurst = 128
-    /// How many handshake messages (hellos) are answered per second, from all senders together. Default 200.
+    /// Maximum number of answers to handshake messages (hellos) per second. All peers share this limit. Default 200.
     package var answerRate = 200
-    /// Minimum interval between reports of refused hellos. Default 10 s.
+    /// Minimum interval between two reports of a refused handshake. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// Once this many packets have gone to a peer without any answer, the socket sends a handshake message (hello)
-    /// along with each further packet. Default 4.
+    /// After this many unanswered packets to a peer, the socket repeats the handshake with each further packet. Default
+    /// 4.
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
@@ -45,7 +45,8 @@ package enum GossipError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the gossip socket reports to its owner. `at` is the numeric address of the sender.
 package enum GossipEvent: Sendable, Equatable {
-    /// There is a session with this peer process. The event is repeated whenever the peer answers a hello.
+    /// A session with this peer process is open. The event is reported again whenever the peer answers a handshake
+    /// message.
     case met(NodeID, boot: Boot, at: HostPort)
     /// A handshake message (hello) was refused, probably because the sender is configured differently, for example with
     /// another cluster key. Reported at most once per ``GossipSettings/refusalInterval``.

@@ -1,8 +1,12 @@
 /// A cluster's secret keys, at most three. The first key is used to encrypt. Any of the keys can be used to decrypt.
 ///
-/// To rotate keys, edit the key file on every node in three rounds: add the new key as the last line, move it to the
-/// first line, and remove the old key. During a rotation, the order of the keys differs between nodes. So a frame
-/// identifies its key by a one-byte hash of the key (``Key/index``), not by the key's position.
+/// To rotate keys, complete each step in the key file of every node before you start the next step:
+/// 1. Add the new key as the last line.
+/// 2. Move the new key to the first line.
+/// 3. Remove the old key.
+///
+/// During a rotation, nodes list the keys in different orders. A frame therefore identifies its key by a one-byte hash
+/// (``Key/index``), not by a position in the list.
 package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     /// Length of a key, in bytes.
     package static let keyLength = 32
@@ -28,7 +32,7 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     /// The keys, starting with the active one. Never empty.
     package let keys: [Key]
 
-    /// The key that encrypts.
+    /// The key that is used for encryption.
     package var active: Key { keys[0] }
 
     /// - Parameter keys: the keys, starting with the active one.
@@ -81,7 +85,7 @@ package enum ClusterKeyError: Error, Equatable, Sendable, CustomStringConvertibl
     case empty
     /// There are more than three keys.
     case tooMany
-    /// This line, counted from 1, is neither 64 hexadecimal digits nor base64.
+    /// A line of the key file is neither 64 hexadecimal digits nor base64. `line` is counted from 1.
     case malformed(line: Int)
     /// A key is not 32 bytes long. `key` is its position in the list, counted from 1.
     case wrongLength(key: Int, bytes: Int)

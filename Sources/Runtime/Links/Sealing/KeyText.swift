@@ -2,8 +2,8 @@ import Model
 
 /// Decodes a key in hexadecimal or base64 (RFC 4648 §4, with optional padding). Returns nil for anything else.
 ///
-/// Text of 44 characters is always read as base64, because a 32-byte key has this length in base64. Any other text is
-/// read as hexadecimal if possible.
+/// Hexadecimal is tried first. However, text of 44 characters is always read as base64, because that is the length of a
+/// 32-byte key in base64.
 func keyBytes(_ text: some StringProtocol) -> [UInt8]? {
     let characters = Array(text.utf8)
     if characters.count.isMultiple(of: 2), characters.count != 44, let bytes = hexadecimalBytes(characters) {

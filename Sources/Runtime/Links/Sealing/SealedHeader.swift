@@ -18,7 +18,7 @@ package struct SealedHeader: Equatable, Sendable {
     package static let counterLength = 8
     /// How many bytes encryption adds to data: header, counter and tag.
     package static let dataOverhead = length + counterLength + SealingSize.tag
-    /// How many bytes encryption adds to a hello: header, nonce and tag.
+    /// How many bytes encryption adds to a handshake message: header, nonce and tag.
     package static let helloOverhead = length + SealingSize.nonce + SealingSize.tag
 
     /// The kind of content.

@@ -44,7 +44,7 @@ package final class SealingContext {
     }
 }
 
-/// Decrypts data that a ``SealingContext`` encrypted. Both must have the same key. Use an instance on one thread only.
+/// Decrypts data that was encrypted by a ``SealingContext`` with the same key. Use an instance on one thread only.
 package final class OpeningContext {
     private let context: OpaquePointer
 

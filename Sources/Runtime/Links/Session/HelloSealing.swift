@@ -13,7 +13,7 @@ package final class HelloSealer {
         self.random = random
     }
 
-    /// Encrypts a hello, using a random 96-bit nonce, and writes the result to `destination`. That buffer must be
+    /// Encrypts a handshake message with a random 96-bit nonce, and writes it to `destination`. That buffer must be
     /// exactly ``LinkHello/sealedLength`` bytes long.
     package func seal(_ hello: LinkHello, into destination: UnsafeMutableRawBufferPointer) {
         precondition(destination.count == LinkHello.sealedLength, "wrong size of the buffer for a hello")
@@ -30,7 +30,7 @@ package final class HelloSealer {
         }
     }
 
-    /// Returns an encrypted hello.
+    /// Encrypts a handshake message and returns the bytes.
     package func seal(_ hello: LinkHello) -> [UInt8] {
         [UInt8](unsafeUninitializedCapacity: LinkHello.sealedLength) { buffer, initialized in
             seal(
@@ -42,7 +42,7 @@ package final class HelloSealer {
     }
 }
 
-/// Decrypts hellos with any of the cluster keys. Use it on one thread only.
+/// Decrypts handshake messages (hellos) with any of the cluster keys. Use it on one thread only.
 package final class HelloOpener {
     private let contexts: [(index: UInt8, context: OpeningContext)]
 
@@ -51,7 +51,7 @@ package final class HelloOpener {
         contexts = keys.keys.map { ($0.index, OpeningContext(key: schedule.helloKey($0))) }
     }
 
-    /// Decrypts a hello whose header was parsed already.
+    /// Decrypts a handshake message. The caller has already parsed its header.
     package func open(_ bytes: UnsafeRawBufferPointer, header: SealedHeader) -> Result<LinkHello, DropReason> {
         guard bytes.count == LinkHello.sealedLength else { return .failure(.truncated) }
         let clear = UnsafeRawBufferPointer(rebasing: bytes[..<SealedHeader.length])

@@ -1,39 +1,39 @@
 /// Why an incoming or outgoing frame was dropped.
 package enum DropReason: Int, Error, CaseIterable, Sendable {
-    /// A data frame or packet failed authentication. It is forged or damaged, or this node has restarted and the sender
-    /// still used the old session's key.
+    /// A data frame or packet failed authentication. It may be forged or damaged. It may also be encrypted with a
+    /// session key from before this node restarted.
     case forged
     /// Too short for its header and tag.
     case truncated
     /// The counter was used before, or is too old.
     case replayed
-    /// A received frame whose sender is this node.
+    /// This node received a frame that it had sent itself.
     case reflected
     /// Another process sent a handshake message (hello) with this node's id. This means that the data directory was
     /// copied.
     case duplicateIdentity
-    /// The header or hello has a version or kind that this build cannot read.
+    /// The frame has a version or kind that this build cannot read.
     case unknownVersion
     /// Encrypted with a key that this node does not have.
     case unknownKey
     /// A handshake message (hello) failed authentication. The sender has a different cluster name, or the hello is
     /// damaged or forged.
     case wrongCluster
-    /// A verified hello with invalid fields.
+    /// A handshake message (hello) passed authentication but has invalid fields.
     case malformed
     /// Data from a peer process with which this node has no session. The peer or this node has restarted.
     case staleBoot
-    /// A late or replayed handshake message (hello). It answers an outdated hello: one that this node sent before a
-    /// restart, or for an earlier session.
+    /// A handshake message (hello) arrived late or was replayed. It answers a challenge that expired when this node
+    /// restarted or when a session ended.
     case staleEcho
-    /// A handshake message (hello) from a peer whose maximum message size is too large for this node to receive.
+    /// A handshake was refused, because the peer allows messages that are too large for this node to receive.
     case limitMismatch
     /// A handshake message (hello) from a node that the bus was not asked to connect to.
     case stranger
     /// The bus closed a connection before the other side had authenticated. Either authentication took too long, or the
     /// bus needed room for other connections.
     case unproven
-    /// A hello that was not answered because of the rate limit.
+    /// A handshake message (hello) was not answered because of the rate limit.
     case answerLimited
     /// Not sent: there is no session with the peer yet.
     case noSession
@@ -70,7 +70,7 @@ extension DropReason {
 /// Counts the traffic of a link and what it dropped.
 package struct LinkCounters: Sendable, Equatable {
     package enum Counter: Int {
-        /// Sent frames or packets, not counting hellos.
+        /// Sent frames or packets, not counting handshake messages.
         case sent
         /// Received and verified frames or packets.
         case received
@@ -82,14 +82,15 @@ package struct LinkCounters: Sendable, Equatable {
         case hellosSent
     }
 
-    /// Has room for eight counters. The links create new counters for each batch of frames, and an array would cost an
-    /// allocation each time.
+    /// The values of up to eight counters. A SIMD vector avoids the heap allocation of an array, which matters because
+    /// a new `LinkCounters` is created for each batch of frames.
     private var counts = SIMD8<UInt64>.zero
     /// The latest reason for a drop; nil if nothing was dropped.
     package private(set) var lastReason: DropReason?
     private var drops = Self.noDrops
 
-    /// The initial value of `drops`. All counters share this array until they count a drop.
+    /// The initial value of `drops`. To avoid allocations, all instances share this array until they count their first
+    /// drop (copy-on-write).
     private static let noDrops = [UInt64](repeating: 0, count: DropReason.allCases.count)
 
     package init() {}

@@ -1,7 +1,7 @@
 import Model
 
-/// A handshake message (hello). It identifies the sender, and repeats values from the last hello that the sender
-/// received from the peer.
+/// A handshake message (hello). It identifies the sender, carries a challenge for the peer, and answers the peer's last
+/// challenge.
 ///
 /// All hellos are padded to the same length, so a reply is never larger than its request.
 ///
@@ -15,11 +15,12 @@ package struct LinkHello: Equatable, Sendable {
     /// Maximum length of a host name, in bytes (RFC 1035 §2.3.4).
     package static let maximumHost = 255
 
-    /// The values that a hello copies from the peer's last hello. They prove that the hello is not a replay.
+    /// The answer to a peer's challenge: two values copied from the peer's last handshake message. They prove that the
+    /// answer is not a replay.
     package struct Echo: Equatable, Sendable {
         /// Identifies the receiver's process.
         package var boot: Boot
-        /// The challenge value (`ticket`) that this echo sends back, copied from the peer's last hello.
+        /// The challenge value, copied from the peer's last handshake message.
         package var ticket: UInt64
 
         package init(boot: Boot, ticket: UInt64) {
@@ -30,11 +31,10 @@ package struct LinkHello: Equatable, Sendable {
 
     /// The sender's node and process.
     package var sender: LinkEnd
-    /// A challenge: the receiver must send this value back in its `echo`. The value changes when a session between the
-    /// two nodes opens or ends, so a replayed hello never has the right value.
+    /// A challenge that the receiver must send back in its `echo`. The value changes whenever a session between the two
+    /// nodes opens or ends, so an attacker cannot replay an old answer.
     package var ticket: UInt64
-    /// The process id and challenge value that the sender copied from its peer's last hello. Nil in the first hello of
-    /// a new handshake, when the sender has nothing to copy yet.
+    /// The answer to the peer's last challenge. It is nil in the first message of a handshake.
     package var echo: Echo?
     /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool
@@ -83,7 +83,7 @@ package struct LinkHello: Equatable, Sendable {
         return writer.bytes
     }
 
-    /// Parses a verified hello.
+    /// Parses a handshake message that has been decrypted and authenticated.
     package init(reading bytes: [UInt8]) throws(FormatError) {
         var reader = ByteReader(bytes)
         let layout = try reader.u8()

@@ -2,8 +2,7 @@ import Model
 
 /// How a node identifies itself to its peers.
 package struct LinkIdentity: Sendable {
-    /// The maximum overhead of sending one message in a frame, in bytes. It covers the headers and the record's other
-    /// fields.
+    /// The maximum number of bytes that a frame needs in addition to a message's payload, for headers and metadata.
     package static let messageEnvelope = 64 * 1024
 
     /// The node's permanent id.
@@ -38,7 +37,7 @@ package struct LinkIdentity: Sendable {
 }
 
 extension Boot {
-    /// Creates a process id from 16 random bytes.
+    /// Creates a random 16-byte id for this process.
     package static func random(using random: LinkRandom) -> Boot { Boot(high: random(), low: random()) }
 }
 

@@ -5,25 +5,25 @@ import Model
 /// A handshake consists of three messages, called hellos. Each hello carries the id of the sender's process (its
 /// *boot*) and a challenge value (the *ticket*). An answer repeats these two values in its *echo*:
 ///
-/// 1. A sends a hello without an echo.
-/// 2. B answers, and echoes A's values. A opens the session.
-/// 3. A answers, and echoes B's values. B opens the session.
+/// 1. Node A sends a hello without an echo.
+/// 2. Node B answers, and echoes A's values. A opens the session.
+/// 3. Node A answers, and echoes B's values. B opens the session.
 ///
-/// A node opens a session only if the peer's echo contains the node's own current boot and ticket. The peer can learn
-/// the ticket only from a recent hello, so a replayed hello never opens or replaces a session. If the echo is missing
-/// or wrong, the node answers but stores nothing.
+/// A opens the session only if B's echo contains A's current boot and ticket, and B makes the same check. Tickets
+/// change when sessions open or end, so a replayed hello never opens or replaces a session. If the echo is missing or
+/// wrong, a node answers but stores nothing.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. Gossip allows two sessions per
-/// peer, so that a restarted peer can have one for its old process and one for its new process. The membership protocol
-/// needs both to find out whether the old process is still running.
+/// peer: one for its process before a restart, and one for its new process. This lets the membership protocol check
+/// whether the old process is still running.
 package struct LinkSessions: Sendable {
     /// A session with one process of a node.
     package struct Session: Sendable, Equatable {
         /// Identifies the peer's process.
         package let boot: Boot
-        /// This node's challenge value, which the peer must send back in its hellos.
+        /// This node's challenge value. The peer must send it back in a handshake.
         package let ticket: UInt64
-        /// The peer's latest challenge value, which this node must send back in its hellos.
+        /// The peer's latest challenge value. This node must send it back in a handshake.
         package fileprivate(set) var peerTicket: UInt64
         /// When the peer was last heard from, as a value of the logical `clock`. The session with the lowest value is
         /// evicted first.
@@ -32,17 +32,18 @@ package struct LinkSessions: Sendable {
 
     /// The result of processing a handshake message (hello) from a peer.
     package struct Outcome: Equatable, Sendable {
-        /// Whether the hello opened a session. If the peer has restarted, the new session may replace the old one.
+        /// Whether the handshake message opened a session. If the peer has restarted, the new session may replace the
+        /// old one.
         package var opened = false
-        /// Whether the hello confirms an existing session: this node already has a session with the sender, and the
-        /// hello echoes this node's current process id (`boot`).
+        /// Whether the handshake message confirms an existing session. To do so, it must contain the id of this node's
+        /// current process.
         package var confirmed = false
         /// The session that was ended to make room for the new one, if any. It may be an older session with the same
         /// node, or a session with another node.
         package var ended: LinkEnd?
-        /// Whether to answer with a hello.
+        /// Whether this node should reply with a handshake message.
         package var answer = false
-        /// Why the hello was dropped, for the metrics; nil if it was not dropped.
+        /// Why the handshake message was dropped, if it was. Used for metrics.
         package var dropped: DropReason?
 
         package init(
@@ -60,8 +61,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. A value of 1 also makes this node
-    /// refuse a handshake from any other process that uses this node's id.
+    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. With a value of 1, a handshake is also
+    /// refused if the peer claims to have this node's id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -93,8 +94,8 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// Creates the message (hello) that starts a handshake. If a session with the node already exists, the hello also
-    /// echoes the peer's process id and challenge value.
+    /// Creates the first message of a handshake. If a session with the node already exists, the message also answers
+    /// the node's last challenge.
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -104,7 +105,7 @@ package struct LinkSessions: Sendable {
         hello(with: self[end], firstCounter: firstCounter)
     }
 
-    /// The answer to a hello.
+    /// Creates the answer to a peer's handshake message.
     package func answer(to hello: LinkHello, firstCounter: UInt64) -> LinkHello {
         let echo = LinkHello.Echo(boot: hello.sender.boot, ticket: hello.ticket)
         return self.hello(
@@ -112,7 +113,7 @@ package struct LinkSessions: Sendable {
             firstCounter: firstCounter)
     }
 
-    /// Processes a verified hello.
+    /// Processes a handshake message (hello) that has passed authentication.
     package mutating func apply(_ hello: LinkHello) -> Outcome {
         let (node, boot) = (hello.sender.node, hello.sender.boot)
         if let reason = refusal(of: hello) { return Outcome(dropped: reason) }
@@ -158,8 +159,8 @@ package struct LinkSessions: Sendable {
         return end
     }
 
-    /// Returns the reason why a handshake message (hello) can never open a session. Returns nil if the hello is
-    /// acceptable.
+    /// Checks whether the sender of a handshake message may open a session with this node. Returns the reason if it may
+    /// not, or nil if it may.
     func refusal(of hello: LinkHello) -> DropReason? {
         if hello.sender.boot == identity.boot { return .reflected }
         if hello.sender.node == identity.node, sessionsPerNode == 1 { return .duplicateIdentity }
@@ -167,8 +168,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// Returns the challenge value (ticket) that a peer must send back in its hello. On the bus, a restarted peer gets
-    /// the ticket of its old session, and must send that ticket back to replace the session.
+    /// Returns the challenge value (ticket) that a peer must send back in a handshake. On the bus, a peer that has
+    /// restarted is challenged with the ticket of its old session.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -196,17 +197,17 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Evicts a session if a new session with `node` would exceed a limit:
+    /// Makes room for a new session with `node`, and returns the evicted session, if any.
     ///
-    /// - If the limit of sessions with `node` is reached, one of those sessions is evicted.
-    /// - Otherwise, if the total limit is reached, one session is evicted, no matter which node it is with.
+    /// - If `node` has reached its own limit, one of its sessions is evicted.
+    /// - Otherwise, if the total limit is reached, a session with any node is evicted.
     ///
     /// In both cases, the session that has been silent longest is chosen.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // Unlike `forget`, this path does not need to change `defaultTicket` to prevent a replay. The hello that
-            // opens the new session carries the old session's challenge value (ticket), which becomes invalid here.
+            // There is no need to change `defaultTicket` here, as `forget` does. This handshake used the old session's
+            // challenge value, and removing that session already prevents a replay.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -34,8 +34,8 @@ package struct ReplayGuard: Sendable {
 
     private mutating func mark(_ counter: UInt64) {
         if counter > highest {
-            // Clear the bits for the counters that were skipped. The bitmap is a ring, so these bits still hold the
-            // values of older counters.
+            // Clear the bits of the skipped counters. The bitmap is a ring, so these bits may still be set for older
+            // counters.
             for passed in 1...min(counter - highest, Self.window) {
                 let bit = (highest &+ passed) % Self.window
                 taken?[Int(bit / 64)] &= ~(1 << (bit % 64))
