@@ -9,12 +9,12 @@ import Model
 struct PresenceInbox {
     enum Item {
         case event(PresenceEvent)
-        /// The list of clients that are present in a topic. The list waits in the same queue as the presence events, so
-        /// that it cannot overtake older events on its way to a client.
+        /// The answer to a request for the clients that are present in a topic. It waits in the same queue as the
+        /// presence events, so that a client never gets it before older events.
         case list(ReadID, Result<PresenceList, Refusal>)
     }
 
-    /// How many notices the loop sends between two pauses.
+    /// How many presence notifications the event loop sends before it pauses to check its sockets.
     private static let portion = 4_096
     /// If this many items are waiting, the loop sends notices without pausing to read its sockets. This applies
     /// backpressure: while the loop does not read, its clients cannot add more items.
@@ -31,8 +31,8 @@ struct PresenceInbox {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Records how many notices were sent to clients for an item. Returns true if the loop must now start a pause to
-    /// check its sockets, and false if it can continue or is already pausing.
+    /// Records that an item caused `notices` notifications to clients. Returns true when the event loop must start a
+    /// pause to check its sockets. During a pause, returns false.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

@@ -1,8 +1,8 @@
-/// Estimates the memory of replies that are waiting to be forwarded. Each event loop has its own estimate.
+/// Estimates how much memory is used by replies that wait to be forwarded. Each event loop has its own estimate.
 ///
 /// A client that answers other clients' requests can reply faster than the node's control plane forwards the replies.
-/// When the estimate exceeds `byteLimit`, the loop stops reading from such clients until the control plane has caught
-/// up.
+/// When the estimate exceeds `byteLimit`, the loop stops reading from replying clients until the control plane has
+/// caught up.
 struct QueuedReplies {
     private static let byteLimit = 1 << 20
     /// The approximate size of a queued reply without its payload.

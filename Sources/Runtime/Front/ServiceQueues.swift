@@ -1,7 +1,8 @@
 import Broker
 import DequeModule
 
-/// The jobs that run outside a loop on behalf of its sessions. Each kind of job has its own queue.
+/// Queues the jobs that an event loop hands to other threads, such as log reads for a client. Each kind of job has its
+/// own queue.
 struct ServiceQueues {
     /// The maximum number of log reads in flight.
     private static let readLimit = 256
@@ -16,7 +17,8 @@ struct ServiceQueues {
     private var descriptions = ServiceQueue(limit: lookupLimit)
     private var presenceLists = ServiceQueue(limit: lookupLimit)
 
-    /// Calls `start` now, or when it is the session's turn. `start` must not access the queues.
+    /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
+    /// the queues.
     mutating func add(_ id: ReadID, as kind: Kind, of connection: ConnectionID, start: @escaping () -> Void) {
         switch kind {
         case .logRead: logReads.add(id, of: connection, start: start)
@@ -42,8 +44,8 @@ struct ServiceQueues {
         return ids
     }
 
-    /// Keeps slow reads from blocking the others. A read of a damaged part of the log waits for the repair, which can
-    /// take a long time. Call this method at regular intervals.
+    /// Stops counting slow log reads toward the limit on concurrent reads, so that they do not block new reads. A read
+    /// can be slow because it waits for the repair of a damaged part of the log. Call this method at regular intervals.
     mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
 }
 
@@ -60,17 +62,18 @@ private struct ServiceQueue {
     }
 
     private let limit: Int
-    /// The jobs that count toward the limit, each with the value of `round` at its start.
+    /// The running jobs that count toward the limit. Each job maps to the value that `round` had when the job started.
     private var inFlight: [ReadID: Int] = [:]
     private var round = 0
     /// The waiting jobs of each session. A session without waiting jobs has no entry.
     private var waiting: [ConnectionID: Deque<Job>] = [:]
-    /// The sessions that have waiting jobs, in the order of their turns. It may also contain closed sessions.
+    /// The sessions that have waiting jobs, in round-robin order. Closed sessions may still be listed.
     private var turns = Deque<ConnectionID>()
 
     init(limit: Int) { self.limit = limit }
 
-    /// Calls `start` now, or when it is the session's turn. `start` must not access the queue.
+    /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
+    /// the queue.
     mutating func add(_ id: ReadID, of connection: ConnectionID, start: @escaping () -> Void) {
         guard inFlight.count >= limit else {
             inFlight[id] = round

@@ -20,10 +20,10 @@ enum SessionOwner {
     }
 }
 
-/// Gives ids to the sessions of one loop, and finds the owner of each session.
+/// Assigns IDs to the sessions of one event loop, and finds the owner of each session.
 ///
-/// An id consists of an index into the table and a generation. The table reuses the index of a closed session, but with
-/// the next generation. So an old id never finds the owner of a newer session.
+/// An ID consists of a table index and a generation counter. When the table reuses the index of a closed session, it
+/// increments the counter. So a stale ID never matches a newer session.
 struct SessionTable {
     private var owners: [SessionOwner?] = []
     private var generations: [UInt32] = []
@@ -50,7 +50,7 @@ struct SessionTable {
         freeIndexes.append(connection.index)
     }
 
-    /// Returns a new name by which clients know a session. See ``SessionName``.
+    /// Generates the public name of a new session. Clients see this name. See ``SessionName``.
     mutating func nextName() -> String {
         nameCount += 1
         return namePrefix + String(nameCount, radix: 36)

@@ -18,7 +18,7 @@ struct SharedReport {
         return true
     }
 
-    /// Ends the report in flight, and returns the requests that it answers.
+    /// Marks the current status report as complete, and returns the requests that were waiting for it.
     mutating func reportArrived() -> [ReadID] {
         defer { current = [] }
         return current

@@ -2,10 +2,11 @@ import Dialects
 import NIOCore
 import WebSocket
 
-/// The first reader of a connection. It reads the first request head and decides what serves the client.
+/// Reads the first bytes of a new connection, detects the protocol, and chooses a handler for it.
 ///
-/// WebSocket upgrades and event streams are accepted here, without creating any HTTP handlers. Everything else,
-/// including invalid requests, goes unchanged to an ``HTTPRelay``, which also handles later upgrades.
+/// The sniffer itself accepts WebSocket upgrades and event streams, without creating any HTTP handlers. Other HTTP
+/// requests, including invalid ones, go unchanged to an ``HTTPRelay``. The relay also handles later upgrades on that
+/// connection.
 ///
 /// MQTT is recognized by its first bytes, which never start a valid HTTP request.
 final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReader {
@@ -17,7 +18,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
     private let shared: FrontShared
     private let isSecure: Bool
     private let servesHTTP: Bool
-    /// Nil once the connection has closed or has been passed on.
+    /// Nil once the connection has closed or another handler has taken it over.
     private var transport: Transport?
     /// The start of an incomplete request head.
     private var received: [UInt8] = []
@@ -114,7 +115,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         }
     }
 
-    /// Passes the connection on or refuses it, if `input` is enough to decide. `input` is all that the client has sent.
+    /// Examines all bytes that the client has sent so far. If they are enough to decide, either hands the connection to
+    /// the right handler or refuses it.
     private func examine(_ input: UnsafeRawBufferPointer, endsLine: Bool) {
         guard let transport else { return }
         let negotiator = UpgradeNegotiator(loop: loop, shared: shared, transport: transport, isSecure: isSecure)
@@ -157,7 +159,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
     private func end(with response: [UInt8]) {
         switch transport {
         case .bare(let socket):
-            // A refusal is short, and the socket has sent nothing yet. So one call sends all of it.
+            // One call sends the whole response, because the response is short and the socket's send buffer is still
+            // empty.
             _ = response.withUnsafeBytes { sendDirectly($0, to: socket.descriptor) }
             socket.close()
         case .channel(let context):

@@ -13,7 +13,7 @@ final class SocketConnection: DuplexConnection {
         super.open(on: transport)
     }
 
-    /// The maximum input of one step, in bytes.
+    /// The maximum number of input bytes that are processed at a time.
     private static let bytesAtOnce = TransientReceiveAllocator.most
 
     override func decode(_ input: UnsafeRawBufferPointer) -> Int {
@@ -21,8 +21,8 @@ final class SocketConnection: DuplexConnection {
         guard stage == .open, let steps = dialect.steps(forBinary: Array(bytes)) else { return input.count }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // Use the number of requests as an estimate of the number of received messages. Only the protocol adapter knows
-        // the exact number, but nearly every message causes exactly one request.
+        // Only the protocol adapter knows how many messages were received. Count the requests instead, because nearly
+        // every message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         var noOps = NoOpMessages()

@@ -66,8 +66,8 @@ struct StartingEndpoint: Sendable {
     }
 }
 
-/// Answers one request and closes the connection. The client must then reconnect for its next request, and so reaches
-/// the real server as soon as that server is running.
+/// Answers one request and closes the connection. Closing makes the client reconnect for each request, so the client
+/// reaches the real server as soon as that server is running.
 private final class StartingAnswer: ChannelInboundHandler {
     typealias InboundIn = HTTPServerRequestPart
     typealias OutboundOut = HTTPServerResponsePart

@@ -12,11 +12,12 @@ import NIOCore
 /// fail, the response is an error status instead.
 final class StreamConnection: ClientConnection {
     private let stream: any StreamDialect
-    /// The head of the HTTP response; nil once it has been written, or an error response was sent instead.
+    /// The HTTP status line and headers that are still to be sent. Becomes nil when they, or an error response, have
+    /// been sent.
     private var head: [UInt8]?
-    /// The number of replies that the broker still owes for the stream's initial requests, such as its subscriptions.
+    /// How many of the stream's initial requests, such as subscriptions, the broker has not answered yet.
     private var unanswered = 0
-    /// Output that waits until the head is written.
+    /// Output that is buffered until the HTTP response headers have been sent.
     private var held: [[UInt8]] = []
     private let refusalFields: [String]
     /// How many heartbeats in a row were skipped because the connection was congested.
@@ -25,7 +26,7 @@ final class StreamConnection: ClientConnection {
     private var dueTimer: DueTimer?
     private weak var postponed: PostponedRequests?
 
-    /// - Parameter fields: additional header lines for the response, whether it is a stream or an error.
+    /// - Parameter fields: additional HTTP header lines. They are sent with both successful and error responses.
     init(stream: any StreamDialect, loop: FrontLoop, fields: [String], opening: ClientOpening) {
         self.stream = stream
         refusalFields = fields

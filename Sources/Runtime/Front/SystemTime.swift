@@ -27,8 +27,8 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
     return Int64(reading.tv_sec) * 1_000_000_000 + Int64(reading.tv_nsec)
 }
 
-/// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock makes
-/// the same jump only after a delay (see ``Calendar``). Except during that delay, reading the time takes no lock.
+/// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock follows
+/// after a delay (see ``Calendar``). Reading the time takes a lock only during that delay.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
@@ -38,8 +38,8 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// By how many milliseconds the system clock may differ from the expected time, which is the monotonic time plus
-    /// `offset`. A larger difference counts as a jump. Within this limit, reading the time takes no lock.
+    /// The threshold for detecting a jump of the system clock, in milliseconds. The clock has jumped if it differs by
+    /// more than this from the expected time (the monotonic time plus `offset`).
     private static let drift: Int64 = 250
 
     private init() {
@@ -48,8 +48,8 @@ final class SystemCalendar: Sendable {
         calendar = Mutex(Calendar(system: system, at: steady))
     }
 
-    /// How many milliseconds the system clock is ahead of this clock because the system clock has jumped. Negative if
-    /// the system clock is behind; 0 once this clock has made the same jump.
+    /// How far the system clock is ahead of this clock, in milliseconds; negative if it is behind. The value is
+    /// normally 0. It is nonzero after the system clock jumps, until this clock follows.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

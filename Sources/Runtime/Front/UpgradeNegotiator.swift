@@ -7,12 +7,12 @@ import WebSocket
 /// Accepts or refuses requests for a WebSocket or an event stream. Checks the endpoint, the connection limits, the
 /// handshake and the credentials.
 ///
-/// The negotiator counts refusals in the loop's counters, but leaves it to the caller to write the response. Only that
-/// loop may use the negotiator.
+/// The negotiator belongs to one event loop, and only that loop may use it. It counts refusals in the loop's metrics,
+/// but the caller must write the response.
 struct UpgradeNegotiator {
     let loop: FrontLoop
     let shared: FrontShared
-    /// The connection of the request.
+    /// The connection on which the request arrived.
     let transport: Transport
     /// Whether the connection uses TLS.
     let isSecure: Bool
@@ -30,14 +30,14 @@ struct UpgradeNegotiator {
 
     /// The decision on an upgrade request.
     enum Decision {
-        /// The request is accepted. The returned connection serves the client, and also writes the response.
+        /// The request is accepted. The closure creates a connection, which writes the response and serves the client.
         case accept(connection: () -> ClientConnection)
         /// The request is refused. `closing` tells whether to close the connection after the response.
         case refuse(response: [UInt8], closing: Bool)
     }
 
-    /// Finds the WebSocket or event stream endpoint that a request asks for. Returns nil if the request must be handled
-    /// as normal HTTP. A WebSocket upgrade also counts as normal HTTP if its path has no WebSocket endpoint.
+    /// Finds the WebSocket or event stream endpoint that a request asks for. Returns nil if no endpoint matches, even
+    /// if the request asks for an upgrade. The caller then handles the request as normal HTTP.
     func upgradeRequest(_ head: RequestHead) -> UpgradeRequest? {
         guard let path = head.decodedPath else { return nil }
         guard head.asksForWebSocket else {
@@ -84,9 +84,9 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // The request comes from a web page whose origin is not allowed. Such a page cannot use cookies or
-            // anonymous access, but it can still use a token. Accept the connection, so that the client can send a
-            // token in its first message.
+            // The request comes from a web page whose origin is not on the allowlist. That rules out cookies and
+            // anonymous access, but not tokens. Accept the connection, so that the client can send a token in its first
+            // message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
@@ -219,10 +219,12 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
-    /// Whether the connection can carry another request after this upgrade is refused.
+    /// Whether the connection can be reused for another request if this upgrade is refused.
     ///
-    /// Nobody reads the body of an upgrade, so the body would be mistaken for the next request. The method matters too:
-    /// every refusal has a body, but a proxy expects none after `HEAD`, and would mistake it for the next response.
+    /// The request must have no body. The node would not read the body, and would then mistake it for the next request.
+    ///
+    /// The method must be `GET`, because the error response has a body. A proxy expects no body in a response to
+    /// `HEAD`, and would mistake it for the next response.
     fileprivate var allowsReuseAfterRefusal: Bool { isPersistent && method == "GET" && !announcesBody }
 
     /// The origin of the page that sent the request.
@@ -235,7 +237,7 @@ extension RequestHead {
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
     }
 
-    /// Whether the client claims to be the admin console. Consoles stay connected when an operator drains the node. The
-    /// claim is not verified, because the purpose of a drain is to move load, not to control access.
+    /// Whether the client claims to be the admin console, which stays connected when an operator drains the node. The
+    /// claim is not verified, because a drain only moves load and is not a security measure.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

@@ -67,8 +67,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The error to send to the client. Nil for general reasons such as `authentication`, for which the caller supplies
-    /// the specific error.
+    /// The error to send to the client. Nil if this reason covers several errors, as `authentication` does. The caller
+    /// then chooses the error.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

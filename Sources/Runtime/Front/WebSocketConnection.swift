@@ -12,9 +12,10 @@ final class WebSocketConnection: DuplexConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// The latest ping received while the connection was congested.
+    /// The payload of the latest ping that arrived while the connection was congested. The pong is sent when the
+    /// congestion ends.
     private var waitingPing: [UInt8]?
-    /// Number of pings since the client last sent anything.
+    /// How many pings the node has sent since it last received anything from the client.
     private var unansweredPings = 0
     /// - Parameter deflate: the compression parameters from the upgrade response.
     init(dialect: any Dialect, loop: FrontLoop, deflate: DeflateAgreement?, opening: ClientOpening) {
@@ -46,7 +47,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // Count postponed input as a sign of life too, because the client's pong may be queued behind it.
+        // Any input counts as a sign of life, even input that arrived earlier and had to wait. The client's pong may
+        // still be queued behind that input.
         unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
@@ -65,8 +67,9 @@ final class WebSocketConnection: DuplexConnection {
             }
             if error.isOfCompression { loop.counters[.inflateRefusals] += 1 }
             close(error.code, reason(for: error))
-            // After a violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close only the
-            // sending side: a full close could cause a TCP reset, and the client could lose our close frame.
+            // After a protocol violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close
+            // only the sending side. A full close could cause a TCP reset, and the client could then miss the node's
+            // close frame.
             transport?.closeOutput()
             return bytes.count
         }
@@ -92,7 +95,8 @@ final class WebSocketConnection: DuplexConnection {
         var (noOps, size) = (NoOpMessages(), 0)
         var requests: [(connection: ConnectionID, request: Request)] = []
         requests.reserveCapacity(min(events.count, 32))
-        // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need a lot of memory.
+        // Collect all pongs in one buffer. One read can contain thousands of pings, and a separate buffer for each pong
+        // would need a lot of memory.
         var pongs: [UInt8] = []
         var pongCount = 0
         decoding: for event in events {
@@ -198,8 +202,8 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: The end
 
-    /// Sends a ping. If the client has sent nothing for `pongTimeout` after an earlier ping, closes the connection
-    /// instead.
+    /// Sends a ping. But if an earlier ping has gone unanswered for `pongTimeout`, closes the connection. Any input
+    /// from the client counts as an answer.
     override func ping() {
         // Skip the ping while reading is paused, because the node would not see the pong.
         guard stage == .open, !isHeld, !isMoving else { return }

@@ -44,8 +44,8 @@ struct CentrifugoEndpoint: Sendable {
         }
     }
 
-    /// The batch size for commands that read messages. It is small, because the results of a batch must fit into the
-    /// size limit of one ``HTTPCall``.
+    /// The maximum number of read commands that are passed to the event loop at once. It is small, because their
+    /// combined results must fit within the size limit of one ``HTTPCall``.
     private static let readsPerTurn = 8
 
     private static func readsMessages(_ command: Command) -> Bool {

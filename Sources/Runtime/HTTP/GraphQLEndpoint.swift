@@ -17,9 +17,11 @@ struct GraphQLEndpoint: Sendable {
         router.get("/graphql") { request, context in await answer(request, context) }
     }
 
-    /// Answers a GraphQL request. An invalid request gets 400 if the client accepts `application/graphql-response+json`
-    /// (GraphQL over HTTP §6.4). Other clients get 200 even for an invalid request, because they look only at `errors`
-    /// in the body.
+    /// Answers a GraphQL request.
+    ///
+    /// The status for an invalid request depends on the `Accept` header (GraphQL over HTTP §6.4). Clients that accept
+    /// `application/graphql-response+json` get 400. All other clients get 200, because they look for errors only in the
+    /// body.
     private func answer(_ request: Request, _ context: RoostContext) async -> Response {
         let isNewer = request.headers[values: .accept].contains { $0.contains("application/graphql-response+json") }
         let type = isNewer ? "application/graphql-response+json; charset=utf-8" : "application/json; charset=utf-8"
@@ -90,7 +92,7 @@ struct GraphQLEndpoint: Sendable {
         return nil
     }
 
-    /// A refusal as a GraphQL error response, with the matching HTTP status.
+    /// Converts an error to a GraphQL error response with the matching HTTP status.
     static func refusal(_ refusal: Refusal, type: String = "application/json; charset=utf-8") -> Response {
         let status = refusal.status
         return .content(

@@ -80,8 +80,8 @@ struct HTTPServing: Sendable {
             let asked = Request(head: head, body: request.body)
             let response = try await responder.respond(to: asked, context: context)
             guard response.status == .notFound, response.headers[.contentType] == nil else { return response }
-            // The router answers 404 without a body both for an unknown path and for a known path with an unsupported
-            // method. The second case must be a 405.
+            // The router returns an empty 404 whenever no route matches. If the path exists and only the method is
+            // wrong, the status must be 405 instead.
             if let methods = HTTPPaths.methods(at: request.uri.path) {
                 let message = "\(request.method) is not supported here; use \(methods)"
                 return .json(
@@ -97,8 +97,8 @@ struct HTTPServing: Sendable {
         }
     }
 
-    /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). This can happen
-    /// behind a load balancer, which may send a request to any node.
+    /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). A load balancer can
+    /// deliver a request to the wrong node.
     private func refusalIfMisdirected(_ request: Request) -> Response? {
         let own = rest.services.identity
         guard request.uri.path.hasPrefix("/api/v1/"), let node = request.query("node"), node != own.name,

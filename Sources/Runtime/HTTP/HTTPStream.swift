@@ -36,7 +36,7 @@ final class HTTPStream: Channel, ChannelCore {
     private let isOpen = Atomic(false)
     /// The command whose replies are being streamed in the current response, if any.
     private let call = Mutex<StreamedCall?>(nil)
-    /// How long a streamed response can continue after the client has closed its sending side.
+    /// How long the node keeps streaming a response after the client has half-closed the connection.
     private let halfClosedLimit: Duration
     /// Whether `halfClosedLimit` has elapsed.
     private let isLimitReached = Atomic(false)
@@ -80,11 +80,11 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.read() }
     }
 
-    /// Registers the command whose replies the response streams, so that it is cancelled when the connection closes.
-    /// Otherwise the command would not notice a disconnect until its next write.
+    /// Registers the command that produces the streamed response, so that the command is cancelled when the connection
+    /// closes. Otherwise, the command would not notice a disconnect until its next write.
     ///
-    /// A connection answers one request at a time, so it is enough to store the latest call. Adding a callback to
-    /// ``closeFuture`` for each call would be worse, because the callbacks would pile up until the connection closes.
+    /// Only the latest command is stored, because a connection answers one request at a time. A callback on
+    /// ``closeFuture`` for each command would pile up until the connection closes.
     func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call
@@ -93,8 +93,9 @@ final class HTTPStream: Channel, ChannelCore {
         if !isOpen { call.close() }
     }
 
-    /// Ends the registered command, if there is one. Call it when a request is finished. This cleanup cannot be left to
-    /// the code that writes the response body, because the response to a HEAD request has no body.
+    /// Cancels the command that produces the streamed response, if there is one. Call this method at the end of every
+    /// request. The code that writes the response body cannot do this cleanup, because it does not run for HEAD
+    /// requests.
     func closeCall() { call.withLock { $0.take() }?.close() }
 
     /// Passes received bytes to the HTTP handlers.
@@ -115,8 +116,8 @@ final class HTTPStream: Channel, ChannelCore {
     /// Starts a timer that cancels the streamed response after `halfClosedLimit`. Called when the client has closed its
     /// sending side.
     ///
-    /// Such a client has usually closed the whole connection, so nobody will read the response. Without the timer, the
-    /// node would notice that only at its next write, and a query may run for a long time without writing.
+    /// Usually the client has in fact closed the whole connection, and will never read the response. Without the timer,
+    /// the node would notice the disconnect only at its next write. A query can run for a long time between writes.
     func startHalfClosedTimer() {
         guard isActive else { return }
         eventLoop.assumeIsolated().scheduleTask(in: halfClosedLimit.timeAmount) { [weak self] in self?.cancelCall() }

@@ -14,7 +14,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
 
     private let fronts: [ObjectIdentifier: FrontPort]
     private let idleTimeout: TimeAmount
-    /// The number of requests that have started and are not completely answered.
+    /// The number of requests that have begun to arrive, but whose response is not complete yet.
     private var unanswered = 0
     private var isReadingRequest = false
     private var timer: Scheduled<Void>?

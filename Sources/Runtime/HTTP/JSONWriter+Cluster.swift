@@ -66,9 +66,12 @@ extension JSONWriter {
         endObject()
     }
 
-    /// Writes a version vector, which says which records a node holds. The format is
-    /// `{"node/epoch": {"slot": position}}`. `node/epoch` is the process that wrote the records, `slot` is a hash
-    /// bucket of topics, and `position` is the number of the last record that the node holds.
+    /// Writes a version vector, which says which records a node holds. The format is `{"node/epoch": {"slot":
+    /// position}}`:
+    ///
+    /// - `node/epoch` identifies the process that wrote the records.
+    /// - `slot` is a hash bucket of topics.
+    /// - `position` is the number of the last record held.
     private mutating func vector(_ vector: VersionVector) {
         beginObject()
         for origin in vector.origins {

@@ -4,7 +4,7 @@ import JSON
 import Model
 
 extension JSONWriter {
-    /// Writes a topic's replicated definition.
+    /// Writes a topic's definition, which is the same on all nodes.
     mutating func topic(_ topic: TopicDefinition) {
         beginObject()
         topicFields(topic)
@@ -84,8 +84,8 @@ extension JSONWriter {
         cursor(page.cursor)
         key("more")
         bool(page.more)
-        // Gaps are ranges that were damaged on disk and that no replica could restore. They are rare, so omit the key
-        // if there are none.
+        // A gap is a range of messages that was damaged on disk and could not be restored from a replica. Gaps are
+        // rare, so omit the key if there are none.
         if !page.gaps.isEmpty {
             key("gaps")
             beginArray()

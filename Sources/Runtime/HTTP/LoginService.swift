@@ -46,8 +46,8 @@ final class LoginService: Sendable {
         name: String, password: String, from address: NetworkAddress?
     ) async throws(Failure) -> (token: String, expiry: WallTime) {
         let wrong = Failure.refused(.authenticationFailed("user or password is wrong"))
-        // An invalid name cannot belong to any user. Refuse it before it reaches the login throttle, which would
-        // otherwise store names of any length.
+        // Refuse an invalid name early, because no user can have it. Otherwise, the login throttle would store names of
+        // any length.
         guard UserFile.isValid(name: name) else { throw wrong }
         let address = address?.subscriber
         try admitAttempt(name, address, at: clock().monotonic)
@@ -66,8 +66,8 @@ final class LoginService: Sendable {
         }
     }
 
-    /// Like ``token(name:password:from:)``, but for protocols that cannot tell a client when to retry. A throttled
-    /// login gets a plain refusal, without a retry delay.
+    /// Like ``token(name:password:from:)``, but the error for a throttled login has no retry delay. Use it for
+    /// protocols that cannot tell a client when to retry.
     func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
         do throws(Failure) {
             return .success(try await token(name: name, password: password, from: address).token)

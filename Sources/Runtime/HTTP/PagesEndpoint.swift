@@ -22,7 +22,7 @@ struct PagesEndpoint: Sendable {
         return files
     }()
 
-    /// The files in both plain and gzip form. All files are compressed once, when the first one is requested.
+    /// The built-in files, each in a plain and a gzip version. The first request for any file compresses all of them.
     private static let prepared = files.mapValues(StaticFile.init)
 
     /// Answers a request for a built-in file. Returns 304 if the client's cached copy is current. Otherwise returns the

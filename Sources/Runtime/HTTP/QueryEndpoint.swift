@@ -7,9 +7,11 @@ import NIOCore
 
 /// `POST /api/v1/query`: runs one SQL query and streams its result.
 ///
-/// The response is `{"success":true,"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null}}`. If the query
-/// stopped early because it reached a limit, `limit` contains a sentence that describes that limit. If the query fails
-/// after the first rows were sent, the response has no `limit`, and ends with `"success":false` and `"error"`.
+/// The response is `{"success":true,"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null}}`.
+///
+/// - If a limit stopped the query early, the `limit` field describes it in a sentence.
+/// - If the query fails after some rows were sent, the response omits `limit` and ends with `"success":false` and
+///   `"error"`.
 struct QueryEndpoint {
     let query: Query
     let principal: Principal

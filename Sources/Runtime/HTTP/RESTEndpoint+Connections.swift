@@ -27,16 +27,16 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // If the event loop stopped searching early, end the response here. It stops early when the page is full,
-            // or when it has examined the maximum number of connections. The client can request the rest, starting at
-            // `next`.
+            // End the response here if the search stopped early, because the page is full or the search has examined
+            // too many connections. The client can request the rest, starting at `next`.
             if !isOver { break }
         }
         let next = position.loop < ports.count ? position.description : nil
         return .success { $0.connections(found, next: next) }
     }
 
-    /// Returns the top `search.limit` connections across all loops, sorted by `order`. Scans each loop page by page.
+    /// Returns the top `search.limit` connections of the node, sorted by `order`. Fetches the connections of each event
+    /// loop in pages.
     private func firstConnections(
         _ search: ConnectionSearch, by order: ConnectionSearch.Order, of ports: [FrontPort]
     ) async -> [ConnectionDescription] {

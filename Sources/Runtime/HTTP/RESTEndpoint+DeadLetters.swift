@@ -8,8 +8,8 @@ import Model
 /// `POST /api/v1/dead-letters/{topic}`: republishes dead letters to their original topic. Requires the right to read
 /// the dead letters and to publish to the original topic.
 extension RESTEndpoint {
-    /// The number of dead letters that are published in one batch and synced to disk together. It is well below the
-    /// maximum number of pending requests that a session may have.
+    /// How many dead letters are republished and synced to disk in one batch. The value stays well below the limit on
+    /// pending requests per session.
     private static let batchSize = 50
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {

@@ -39,7 +39,8 @@ extension RESTEndpoint {
 
     /// Creates a response that says whether the node is drained.
     ///
-    /// - Parameter window: how long the node has to move its clients to other nodes. Pass nil if it is not drained.
+    /// - Parameter window: the time over which the node moves its clients to other nodes. Pass nil if the node is not
+    ///   drained.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

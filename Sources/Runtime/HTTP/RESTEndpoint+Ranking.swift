@@ -10,8 +10,7 @@ import Synchronization
 extension RESTEndpoint {
     /// The maximum number of topics in the response.
     private static let rankingLimit = 1_000
-    /// A `top-topics` request scans the topics in pages of this size. Between pages, the event loops and the log serve
-    /// other clients.
+    /// How many topics a `top-topics` request scans at a time. In between, the node serves other clients.
     private static let rankingPage = 1_000
     /// To compute message rates, the node reads each topic's statistics twice. This is the time between the two reads.
     private static let rateInterval = Duration.seconds(2)
@@ -42,8 +41,7 @@ extension RESTEndpoint {
         }
     }
 
-    /// Goes through the topics that match the request's filters, one page at a time. Calls `body` with the descriptions
-    /// of the topics on each page.
+    /// Finds the topics that match the request's filters, and passes their descriptions to `body` one page at a time.
     private func forEachPage(
         _ request: Request, _ context: RoostContext, _ body: ([TopicDescription]) -> Void
     ) async throws {

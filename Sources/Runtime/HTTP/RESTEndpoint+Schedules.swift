@@ -51,8 +51,8 @@ extension RESTEndpoint {
             body, id: Self.newScheduleID, creator: creator, at: settings.clock().wall)
         let action = AuditedAction(.changeSchedule, on: found.id, "\(found.name), now \(schedule.id)")
         let created = try await recording(action, request, context) {
-            // Check the requester's rights as well as the owner's. Otherwise, an admin whose token is limited to
-            // certain topics could reach other topics by changing another user's schedule.
+            // Check that the user who sent this request may also perform the scheduled action. Otherwise, an admin
+            // whose token is limited to certain topics could reach other topics by editing someone else's schedule.
             if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
             if let refusal = await refusalToRun(schedule, as: creator, context) { throw refusal }
             return try await services.replaceSchedule(found.id, by: schedule).get()
@@ -79,8 +79,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Returns a refusal if `creator` may not run the schedule. As in a real run, the check ignores roles and groups
-    /// that the users file no longer gives to `creator`.
+    /// Returns a refusal if `creator` may not run the schedule. Roles and groups that `creator` has since lost in the
+    /// users file do not count. The same rule applies when the schedule runs.
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
         await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }
@@ -112,7 +112,8 @@ extension RESTEndpoint {
         if isAdmin { return services.schedules() }
         var visible: [Schedule] = []
         for schedule in services.schedules() where schedule.creator.user == principal.user {
-            // If the token is limited to certain topics, show only the schedules whose action the token allows.
+            // A token can be limited to certain topics. In that case, hide a schedule if the token does not permit its
+            // action.
             if principal.narrowing != nil, await refusal(of: schedule, to: principal, context) != nil { continue }
             visible.append(schedule)
         }

@@ -5,8 +5,8 @@ import JSON
 import Model
 import NIOCore
 
-/// The REST API. It translates each request into a command, has the broker execute the command on the connection's
-/// event loop, and writes the reply.
+/// The REST API. It translates each request into a broker command, runs the command on the connection's event loop, and
+/// writes the reply.
 struct RESTEndpoint: Sendable {
     /// The maximum size of a login request's body in bytes. It is small because the sender is not authenticated yet.
     private static let loginLimit = 4_096
@@ -159,8 +159,8 @@ struct RESTEndpoint: Sendable {
 
     /// Exchanges a valid login token for a newer one.
     private func renewLogin(_ request: Request) async throws -> Response {
-        // Authenticate the request like any other. This also checks the origin: a web page may send its token in a
-        // cookie only if the page's origin is allowed.
+        // Run the normal authentication, which includes the origin check. Only web pages from an allowed origin may
+        // send their token in a cookie.
         _ = try principal(request).get()
         let credentials = credentials(of: request)
         guard let token = credentials.token ?? credentials.cookie else { throw Refusal.authenticationRequired }
@@ -168,8 +168,9 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Publishes a message through an imitation of the API of Daptin, another server. The request body is
-    /// `{"attributes": {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
+    /// Publishes a message, for clients that were written for the Daptin server's API. The request body is
+    /// `{"attributes": {"topicName", "message"}}`. The response contains a notification for Daptin's web pages to
+    /// display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
@@ -209,7 +210,7 @@ struct RESTEndpoint: Sendable {
         return .success(.created) { $0.topic(topic) }
     }
 
-    /// `/{topic}` and `/{topic}/messages`. Slashes in the topic's name may be written as `/` or `%2F`.
+    /// Handles `/{topic}` and `/{topic}/messages`. Slashes in the topic's name may be written as `/` or `%2F`.
     private func topic(_ request: Request, _ context: RoostContext) async throws -> Response {
         let path = request.uri.path.dropFirst("/api/v1/topics/".count)
         let hasMessages = path.hasSuffix("/messages")
@@ -304,7 +305,7 @@ struct RESTEndpoint: Sendable {
         let name = services.identity.name
         do {
             let operatorName = try await operatorName(request, context)
-            // Write the audit entry first, because this node cannot write any records after it has left.
+            // Write the audit entry first, because this node cannot write to the log after it has left the cluster.
             record(AuditedAction(.leaveCluster, on: name, "began to hand over"), request, context)
             let left = try await services.leave(user: operatorName).get()
             return .success { $0.removal(left) }

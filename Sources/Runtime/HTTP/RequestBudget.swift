@@ -3,9 +3,10 @@ import HummingbirdCore
 import Model
 import Synchronization
 
-/// The rate limit for the HTTP requests of one connection. The same limit applies to WebSocket connections, where the
-/// node delays excess requests. Over HTTP, the node refuses excess requests instead, because the client is waiting for
-/// a response and can retry.
+/// The rate limit for the HTTP requests of one connection.
+///
+/// WebSocket connections have the same limit, but their excess requests are delayed. Excess HTTP requests are refused
+/// instead, because the client is waiting for a response and can retry.
 final class RequestBudget: Sendable {
     private let bucket: Mutex<TokenBucket>
 
@@ -13,10 +14,9 @@ final class RequestBudget: Sendable {
         bucket = Mutex(TokenBucket(burst: burst, perSecond: perSecond, at: now))
     }
 
-    /// Counts one request against the limit.
+    /// Counts one request against the limit. A request that exceeds the limit is not counted.
     ///
-    /// - Returns: nil if the request is within the limit. Otherwise, the request is not counted, and the result is how
-    ///   long the client must wait before it retries.
+    /// - Returns: how long the client must wait before it retries, or nil if the request is within the limit.
     func charge(at now: MonotonicTime) -> Duration? {
         bucket.withLock { bucket in bucket.tryAcquire(at: now) ? nil : bucket.nextToken - now }
     }

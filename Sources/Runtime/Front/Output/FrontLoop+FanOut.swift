@@ -4,11 +4,11 @@ import Model
 import NIOCore
 
 extension FrontLoop {
-    /// Writes a message to every subscriber on a list. The steps are the same for each ``WireForm`` in use:
+    /// Writes a message to every subscriber on a list. For each encoding in use (``WireForm``), the steps are:
     ///
     /// 1. Encode the message once.
-    /// 2. If all subscribers get the same bytes, add the bytes to the list's batch (``SharedBatches``).
-    /// 3. Write the message to the own queue of each subscriber that does not get the batch.
+    /// 2. If all subscribers get the same bytes, add the bytes to the batch that they share (``SharedBatches``).
+    /// 3. If a subscriber does not share the batch, add the message to that subscriber's output queue.
     ///
     /// The next flush sends the batch and the queues. See `FrontLoop+Output.swift`.
     func fanOut(_ item: Sequenced, to list: ListID) {
@@ -34,12 +34,13 @@ extension FrontLoop {
         if batch.byteCount > SharedBatch.byteLimit { sendBatch(of: list) }
     }
 
-    /// Adds a message to the queue of one subscriber: the shared bytes, plus any bytes that belong to this subscriber
-    /// alone. A branch adds the id of its subscription, and an event stream adds its cursor.
+    /// Adds a message to the output queue of one subscriber. The bytes in `event` are the same for all subscribers, so
+    /// this method adds what differs: the subscription ID, or the cursor of an event stream.
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
         var bytes = event.bytes
         if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
-            // Putting the id into the frame copies the message. A large message is queued in parts instead.
+            // Building a frame with the subscription ID would copy the message. To avoid a large copy, queue a large
+            // message and the text around it as separate buffers.
             guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
             bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
         }

@@ -33,7 +33,8 @@ extension FrontLoop {
     }
 
     /// Takes a connection out of the batch that it shares with other subscribers, and adds the batch's frames to the
-    /// connection's own queue. Call this before any other write to the connection, to keep the output in order.
+    /// connection's own queue. To keep the output in order, call this method before you write anything else to the
+    /// connection.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
@@ -61,8 +62,8 @@ extension FrontLoop {
     private func flush() {
         flushQueue.flushStarted()
         encoder.resetCompressionBudget()
-        // A write to one connection can trigger output to another, such as an ack. Defer such side effects until
-        // everything is sent, or their output could land in the middle of a partly sent frame.
+        // A write to one connection can have side effects, such as an ack to another connection. Defer them until
+        // everything is sent. Otherwise, the ack could land in the middle of a partly sent frame.
         deferringEffects {
             for list in batches.removeOpened() { sendBatch(of: list) }
             for connection in flushQueue.removeAll() { connection.flush() }

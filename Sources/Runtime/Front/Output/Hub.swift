@@ -11,7 +11,7 @@ import Broker
 package struct Hub {
     private var lists: [List?] = []
 
-    /// The connections on a list. `connections` and `forms` have the same indexes.
+    /// The connections that subscribe to one topic. `forms[i]` is the encoding that `connections[i]` uses.
     package struct List {
         package private(set) var connections: ContiguousArray<ConnectionID> = []
         package private(set) var forms: ContiguousArray<WireForm.Index> = []

@@ -3,17 +3,18 @@ import Model
 import NIOCore
 import WebSocket
 
-/// One message, encoded for all subscribers that have one ``WireForm``. It lives only during the message's fan-out.
+/// A message that is encoded once and shared by all subscribers with the same ``WireForm``. The value is discarded when
+/// the message has been written to all of them.
 struct SharedEvent {
     let item: Sequenced
-    /// The bytes that every subscriber gets. Nil for ``WireForm/branch``, where they depend on the subscription.
+    /// The bytes that every subscriber gets. Nil if each frame contains its own subscription ID (``WireForm/branch``).
     let bytes: ByteBuffer?
-    /// What has been encoded for branches so far.
+    /// Caches the encoded message for subscribers whose frames contain a subscription ID.
     fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
     fileprivate var branchFrames: [BranchFrameKey: ByteBuffer] = [:]
 }
 
-/// Branches with equal keys share one frame.
+/// The key for caching encoded frames. Subscriptions with the same key get the same frame.
 private struct BranchFrameKey: Hashable {
     let form: BranchForm
     let window: DeflateWindow?
@@ -22,7 +23,7 @@ private struct BranchFrameKey: Hashable {
 /// Turns messages into bytes for the clients of one loop. It encodes and compresses a message once for all receivers
 /// that can share the result. Confined to its loop.
 final class MessageEncoder {
-    /// The wire forms that the loop's clients use, by index.
+    /// The output formats that this loop's clients use. A ``WireForm/Index`` is a position in this array.
     private var forms: [WireForm] = []
     private let exchange: FrameExchange
     private var compressor: FrameCompressor
@@ -44,7 +45,7 @@ final class MessageEncoder {
         return WireForm.Index(forms.count - 1)
     }
 
-    /// Returns the index of the form that has the framing of `form`, but another event encoding.
+    /// Takes the wire form at index `form`, replaces its event encoding, and returns the index of the result.
     func index(of form: WireForm.Index, with encoding: EventEncoding) -> WireForm.Index {
         index(of: forms[Int(form)].with(encoding))
     }
@@ -54,8 +55,8 @@ final class MessageEncoder {
 
     // MARK: Fan-out
 
-    /// Encodes a message for all subscribers that have the wire form `form`. If another loop has just encoded it in the
-    /// same way, reuses those bytes.
+    /// Encodes a message for all subscribers that use the given output format. Reuses the bytes if another event loop
+    /// has just encoded the message in the same way.
     func encode(_ item: Sequenced, in form: WireForm.Index, counting counters: inout FrontCounters) -> SharedEvent {
         let bytes: ByteBuffer?
         switch forms[Int(form)] {
@@ -74,7 +75,8 @@ final class MessageEncoder {
         return SharedEvent(item: item, bytes: bytes)
     }
 
-    /// Returns the frame of an event for one branch. The event keeps the body and the frame for further branches.
+    /// Returns a frame that contains the message and the ID of one subscription. Caches the encoded message and the
+    /// frame in `event`, so that other subscriptions can reuse them.
     func frame(
         of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> ByteBuffer {
@@ -116,7 +118,8 @@ final class MessageEncoder {
 
     // MARK: Limits
 
-    /// Resets the limit on how many bytes the loop compresses. Call it at every flush.
+    /// Resets the budget that limits how many bytes the event loop compresses between two flushes. Call it at every
+    /// flush.
     func resetCompressionBudget() { compressor.endTick() }
 
     /// Drops the cached bodies of large events.

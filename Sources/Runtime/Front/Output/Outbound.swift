@@ -22,12 +22,12 @@ struct Outbound {
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
     /// The number of writes that the NIO channel has not finished. Direct writes to the socket must wait until it is 0.
-    /// If `descriptor` is nil, there are no direct writes, so the number stays 0.
+    /// Connections that never write directly (`descriptor` is nil) do not count their writes.
     var unfinishedWrites = 0
     var isFlushPending = false
-    /// Whether the queue's buffers are being passed to the NIO channel right now. Passing a buffer can make the
-    /// connection congested, which can trigger new output. The new output must wait for the next flush, or it could
-    /// land between two buffers of the same frame.
+    /// True while the queue's buffers are being passed to the NIO channel. During that time, the connection can become
+    /// congested and produce new output. The new output must wait for the next flush, or it could land between two
+    /// buffers of the same frame.
     var isWritingToChannel = false
 
     /// Whether the queue must be sent now, without waiting for the next flush.

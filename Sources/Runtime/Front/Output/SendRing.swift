@@ -15,7 +15,7 @@ package final class SendRing {
     /// The sockets for the next ``send(_:outcome:)``, each with the tag that the caller gave it. When io_uring has
     /// reported the outcome for a socket, its descriptor is set to -1.
     private var queued: [(descriptor: CInt, tag: Int)] = []
-    /// Whether the ring is closed. Each socket then gets its own `send(2)`.
+    /// Whether io_uring is no longer in use. If true, each socket is written with a separate `send(2)`.
     private var isClosed = false
 
     /// Returns nil if the kernel has no io_uring, or does not allow it. Many containers forbid it.
@@ -69,8 +69,8 @@ package final class SendRing {
         queued.removeAll(keepingCapacity: true)
     }
 
-    /// Sends to all queued sockets with one io_uring call. Sockets that the kernel did not process keep their
-    /// descriptor in `queued`. The caller then sends to them one by one.
+    /// Sends to all queued sockets with one io_uring call. If the kernel does not process a socket, the socket's
+    /// descriptor stays in `queued`, and the caller falls back to `send(2)` for it.
     private func sendTogether(_ bytes: UnsafeRawBufferPointer, _ outcome: (Int, DirectSendOutcome) -> Void) {
         for (index, socket) in queued.enumerated() {
             guard let entry = io_uring_get_sqe(ring) else {

@@ -6,17 +6,16 @@ import NIOCore
 /// All connections on a subscriber list get the same frames. So they share one batch instead of queueing the frames
 /// separately. At the next flush, each connection gets the batch with one `send`.
 ///
-/// A connection takes part in at most one batch at a time. The flush sends the connection's own queue first, and then
-/// the batch, so a frame that is queued later would overtake the batch's frames. To prevent this, the loop first copies
-/// the batch's frames to the queue, and only then queues the new frame. From then on, the connection is *excluded* from
+/// A connection shares at most one batch at a time. It also has a private queue, which the flush sends before the
+/// batch. A new frame in that queue would therefore overtake the older frames in the batch. To prevent this, the loop
+/// copies the batch's frames to the queue before it adds the new frame. From then on, the connection is *excluded* from
 /// the batch.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
     /// The subscriber lists for which a batch was started since the last flush, oldest first.
     private var opened: [ListID] = []
-    /// For each connection (by index), the subscriber list whose batch will be sent to that connection at the next
-    /// flush.
+    /// Maps a connection's index to a subscriber list. At the next flush, the connection gets that list's batch.
     private var awaited: [ListID?] = []
 
     /// The unsent batch of a subscriber list; nil if the list has none.
@@ -41,7 +40,7 @@ struct SharedBatches {
         return opened
     }
 
-    /// The list whose batch a connection waits for; nil if there is none.
+    /// The subscriber list whose batch will be sent to `connection` at the next flush, if any.
     subscript(awaitedBy connection: ConnectionID) -> ListID? {
         get { Int(connection.index) < awaited.count ? awaited[Int(connection.index)] : nil }
         set {

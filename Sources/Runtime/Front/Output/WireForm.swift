@@ -1,15 +1,15 @@
 import Dialects
 import WebSocket
 
-/// How a message is encoded for a subscriber, and which subscribers share the encoded bytes.
+/// The format in which a subscriber gets messages. It has two parts: the framing, and the ``EventEncoding`` that
+/// produces the text inside the frame.
 ///
 /// Each subscriber in the ``Hub`` has a wire form. ``FrontLoop/fanOut(_:to:)`` encodes a message once per form in use,
-/// not once per subscriber. The form determines the framing; the text inside comes from an ``EventEncoding`` of the
-/// client's protocol.
+/// not once per subscriber.
 ///
 /// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It reaches the
-/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. If such a message is large,
-/// connections still share its encoded body through the ``BodyCache``.
+/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. Large messages are an exception:
+/// connections share their encoded bodies through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
@@ -18,12 +18,12 @@ package enum WireForm: Equatable, Sendable {
     /// An event in a streamed HTTP response. All subscribers with the same encoding share the event's text. Each
     /// subscriber then gets its own suffix (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
-    /// A WebSocket frame that contains the ID of its subscription (``BranchForm``). The message is encoded once, and
-    /// then wrapped in each subscription's own prefix and suffix. If two subscriptions have the same prefix, suffix and
-    /// compression, they share the whole frame.
+    /// A WebSocket frame that contains a subscription ID (``BranchForm``). The message is encoded once, and then
+    /// wrapped in a prefix and a suffix for each subscription. Subscriptions with the same prefix, suffix and
+    /// compression share the whole frame.
     ///
-    /// The prefix and suffix are not part of this case, because clients choose their subscription IDs. Each new ID
-    /// would add an entry to the ``MessageEncoder``'s table of forms, which is limited in size and never shrinks.
+    /// This case does not store the prefix and suffix. If it did, every ID that a client chooses would create a new
+    /// form. That would fill the ``MessageEncoder``'s table of forms, which is limited in size and never shrinks.
     case branch
 
     /// The index of a form in the ``MessageEncoder``'s table of forms.

@@ -13,8 +13,8 @@ import DequeModule
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// The maximum number of consecutive steps for handshakes that the node has already answered. The next step then
-    /// goes to a new handshake.
+    /// Handshakes in progress have priority over new ones. After this many consecutive steps for handshakes in
+    /// progress, a new handshake gets one step.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()

@@ -34,12 +34,15 @@ final class HandshakeScheduler {
     }
 }
 
-/// The channel handler between the socket and the TLS handler. It keeps TLS from using all of the loop's time.
+/// A channel handler that keeps TLS from using all of the event loop's time. It sits between the socket and the TLS
+/// handler.
 ///
-/// During the handshake, all input waits here for its turn in the ``HandshakeScheduler``. Once TLS has decrypted the
-/// first bytes of the client's request, input passes through without waiting. However, a client can still cause
-/// expensive TLS work by sending key updates (RFC 8446 §4.6.3). So after an expensive read, the next read must wait for
-/// the scheduler again. Renegotiation needs no such protection, because BoringSSL refuses it on servers.
+/// During the handshake, input is buffered here until the ``HandshakeScheduler`` lets the connection run. After the
+/// handshake, input passes through without waiting.
+///
+/// A client can still cause expensive TLS work after the handshake, by sending key updates (RFC 8446 §4.6.3). So if a
+/// read was expensive, the next read must wait for the scheduler again. Renegotiation is not a risk, because BoringSSL
+/// refuses it on servers.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -58,12 +61,12 @@ final class TLSThrottle: ChannelDuplexHandler {
     private let address: NetworkAddress?
     /// Nil once the connection has closed.
     private var context: ChannelHandlerContext?
-    /// The handler that receives the decrypted bytes. It is set to nil when the first decrypted bytes have reached it,
-    /// which means that the handshake is complete.
+    /// The handler that receives the decrypted bytes. It becomes nil when the first decrypted bytes arrive, so nil
+    /// means that the TLS handshake is complete.
     private var sniffer: Sniffer?
     /// The input that is buffered while this connection waits for the scheduler.
     private var held: ByteBuffer?
-    /// The time that TLS has spent on expensive reads, and that is not yet reported to the scheduler.
+    /// The time that TLS has spent on expensive reads since the last report to the scheduler.
     private var debt = Duration.zero
     /// Whether this connection is in the scheduler's queue.
     private var isWaiting = false
@@ -105,8 +108,8 @@ final class TLSThrottle: ChannelDuplexHandler {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
-        // The measured time covers only TLS and not the handlers after it, because NIOSSL does not pass on the
-        // decrypted bytes until `channelReadComplete`.
+        // This measures TLS alone. The later handlers do not run yet, because NIOSSL holds the decrypted bytes until
+        // `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
         if time > Self.expensiveRead { debt += time }
     }
@@ -127,8 +130,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
-        // If the node's first answer had to wait for other connections, that delay was not the client's fault. Restart
-        // the timeout, so that the client gets the full time for the rest of the handshake.
+        // If the handshake had to wait for other connections, the delay was not the client's fault. Restart the timeout
+        // when the node sends its first bytes, so that the client gets the full time to finish the handshake.
         if !isAnswered, wasDelayed { sniffer?.restartTimeout() }
         isAnswered = true
         outputCapacity = max(outputCapacity, unwrapOutboundIn(data).capacity)

@@ -3,11 +3,12 @@ import Glibc
 import NIOCore
 import NIOSSL
 
-/// Accepts the connections of a listening socket, and passes them to the event loops in rotation. Confined to the loop
-/// of the listening socket.
+/// Accepts the connections of a listening socket, and distributes them round-robin over the event loops. Only the
+/// listening socket's event loop may use the acceptor.
 ///
 /// A NIO channel owns the listening socket. That channel must not accept connections itself, because NIO would create a
-/// new channel for each of them. The acceptor is a handler of the listening channel only to learn when it closes.
+/// new channel for each of them. The acceptor is added to the channel's pipeline for one reason: to learn when the
+/// channel closes.
 final class Acceptor: PolledSocket, ChannelOutboundHandler {
     typealias OutboundIn = Never
 
@@ -42,7 +43,8 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
             let socket = roost_accept(descriptor, &address)
             guard socket >= 0 else { return acceptFailed(with: errno) }
             let peer = NetworkAddress(address)
-            // Count the connection here. Otherwise, sockets could pile up for a busy loop and use up all descriptors.
+            // Check the connection limit before passing the socket to its event loop. Otherwise, sockets could pile up
+            // while that loop is busy, and use up all file descriptors.
             guard let permit = service.admission.accept(peer) else {
                 fronts.first { $0.eventLoop.inEventLoop }?.confined?.counters[.turnedAway] += 1
                 Glibc.close(socket)
@@ -76,7 +78,7 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
     }
 }
 
-/// What a listener offers to its clients.
+/// The settings and shared state that a listener uses to serve each new connection.
 final class ListenerService: Sendable {
     private let shared: FrontShared
     private let security: InUse<NIOSSLContext?>?

@@ -7,9 +7,10 @@ protocol SocketReader: AnyObject {
     /// Processes received bytes. They are valid only during this call.
     func receive(_ bytes: UnsafeRawBufferPointer)
 
-    /// Called when the socket has closed. It is not called after the socket has moved to a channel.
+    /// Called when the socket has closed. It is not called if a NIO channel has taken over the socket.
     ///
-    /// - Parameter permit: the connection's permit. The conforming type must end the permit.
+    /// - Parameter permit: counts the connection toward the connection limits. The implementation must call `end()` on
+    ///   it.
     func socketClosed(wasReset: Bool, permit: ConnectionPermit)
 }
 
@@ -23,8 +24,8 @@ final class BareSocket: PolledSocket {
     private var isReading = true
     /// The address of the other end of the socket.
     let peer: NetworkAddress?
-    /// Nil once the socket has closed or has moved to a channel. All methods then do nothing, because the descriptor
-    /// may belong to another connection.
+    /// The receiver of the socket's input. It becomes nil when the socket closes or a NIO channel takes it over. From
+    /// then on, all methods do nothing, because the descriptor may have been reused for another connection.
     private(set) var reader: (any SocketReader)?
     private let loop: FrontLoop
     private let permit: ConnectionPermit
@@ -55,7 +56,8 @@ final class BareSocket: PolledSocket {
         loop.poller.setReading(isReading, of: descriptor)
     }
 
-    /// Reads once. After a hang-up, reads all remaining input, even if reading is paused. A channel does the same.
+    /// Reads from the socket once. If the peer has hung up, reads all remaining input, even while reading is paused.
+    /// This matches the behavior of a NIO channel.
     func readInput(hasHungUp: Bool) {
         guard isReading || hasHungUp else { return }
         let buffer = loop.poller.readBuffer
@@ -70,8 +72,8 @@ final class BareSocket: PolledSocket {
 
     // MARK: The end
 
-    /// Calls `action` when the connection has closed, even if the socket has moved to a channel by then. A socket has
-    /// only one such action.
+    /// Sets the action to call when the connection closes, and replaces any previous action. The action is called even
+    /// if a NIO channel has taken over the socket by then.
     func whenClosed(_ action: @escaping () -> Void) { onClose = action }
 
     /// Closes the sending side.
@@ -102,7 +104,7 @@ final class BareSocket: PolledSocket {
             for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
             if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
         } catch {
-            // A bootstrap that fails closes the descriptor itself.
+            // If NIO failed to create the channel, it has already closed the descriptor.
             if let channel {
                 _ = loop.sessionlessChannels.removePermit(of: channel)
                 channel.close(promise: nil)

@@ -4,7 +4,7 @@ import Model
 import NIOCore
 import NIOPosix
 
-/// State that all loops share for new connections.
+/// The state that all event loops need to set up new connections.
 final class FrontShared: Sendable {
     /// Information about this node. It is passed to the protocol adapter of each new connection.
     let conversation: ConversationContext

@@ -3,12 +3,12 @@ import Model
 
 /// Decides which connection may process its postponed input next.
 ///
-/// Connections are grouped into classes by their expected processing time (their cost). The connections of a class take
-/// turns, and all classes get the same share of the time. So a cheap request does not wait for thousands of costly
-/// ones, and costly ones still make progress.
+/// Connections are grouped into classes by cost, which is the expected time to process their input. Every class gets
+/// the same share of time, and the connections within a class take turns. So a cheap request does not wait for
+/// thousands of costly ones, and costly ones still make progress.
 package struct InputQueue<Connection> {
-    /// The cost limit of the cheapest class. The limit doubles from each class to the next. The last class has no
-    /// limit.
+    /// Input that costs less than this time belongs to the cheapest class. The limit doubles from each class to the
+    /// next. The last class has no limit.
     private static var lowestCost: Duration { .microseconds(64) }
     private static var classCount: Int { 16 }
 
@@ -20,7 +20,7 @@ package struct InputQueue<Connection> {
     private var classes = Array(repeating: CostClass(), count: classCount)
     /// The class of the connection that ``next()`` returned last.
     private var current = 0
-    /// The lowest `timeUsed` among the non-empty classes, as of the last call of ``next()``.
+    /// The lowest `timeUsed` of any class that has waiting connections. ``next()`` updates it.
     private var baseline = Duration.zero
 
     package init() {}
@@ -30,13 +30,13 @@ package struct InputQueue<Connection> {
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
-        // If this class of input has nothing waiting, raise its used time to at least the baseline. Otherwise it could
-        // save up time while idle, and then starve the others.
+        // An idle class of connections uses no time, so its `timeUsed` falls behind. Raise the value to the baseline.
+        // Otherwise, the class would starve the other classes until it has caught up.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
         classes[index].waiting.append(connection)
     }
 
-    /// Removes the connection whose turn it is. Report the length of the turn with ``count(_:)``.
+    /// Removes and returns the connection that runs next. Afterwards, call ``count(_:)`` with the time that it took.
     package mutating func next() -> Connection? {
         var best: Int?
         for index in classes.indices where !classes[index].waiting.isEmpty {

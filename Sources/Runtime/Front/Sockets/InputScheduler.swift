@@ -3,30 +3,30 @@ import NIOCore
 
 /// A connection whose input can wait in the ``InputScheduler``.
 protocol ScheduledInput: AnyObject {
-    /// The time that the connection's turns have taken.
+    /// The time that the event loop has recently spent on this connection's postponed input.
     var usage: RecentUsage { get set }
 
     /// Does one step of the postponed work.
     func runTurn()
 
-    /// Called after each turn, when ``usage`` includes that turn.
+    /// Called after each ``runTurn()``, once the elapsed time has been added to ``usage``.
     func endTurn()
 }
 
-/// Limits how long an event loop processes its clients' input before it does its other work. Confined to its loop.
+/// Limits how long an event loop processes client input before it does other work. Only that loop may use the
+/// scheduler.
 ///
-/// A connection normally processes its input at once. When the loop has spent ``immediateLimit`` on that in one
-/// iteration, the remaining connections keep their input and wait here. They then take turns in the order of an
-/// ``InputQueue``, and the loop pauses regularly for its sockets, timers and output.
+/// A connection normally processes its input at once. But each iteration of the loop may spend at most
+/// ``immediateLimit`` on input. After that, connections buffer their input and wait in an ``InputQueue``. The loop
+/// works through the queue, and pauses regularly to serve its sockets, timers and output.
 final class InputScheduler {
     /// HTTP input up to this size is cheap, and never waits.
     static let cheapHTTPBytes = 1_024
     /// How long one iteration of the loop may process input as it arrives.
     private static let immediateLimit = TimeAmount.milliseconds(20)
-    /// How long the waiting connections may run between two pauses.
+    /// How long the event loop processes postponed input before it pauses for other work.
     private static let roundLimit = Duration.milliseconds(10)
-    /// The assumed processing time per byte of postponed input. With it, the scheduler can estimate a connection's cost
-    /// before its first turn.
+    /// The assumed processing time per byte of input. The scheduler uses it to estimate the cost of input in advance.
     private static let costPerByte = Duration.microseconds(1)
 
     private let eventLoop: any EventLoop

@@ -7,28 +7,29 @@ import NIOPosix
 protocol PolledSocket: AnyObject {
     var descriptor: CInt { get }
 
-    /// Called when the socket probably has input. The event may belong to an earlier socket with the same descriptor.
+    /// Called when the socket probably has input. The call can be spurious, because the event may be left over from a
+    /// closed socket that had the same descriptor.
     ///
     /// - Parameter hasHungUp: whether the peer has closed its side, or the connection has failed.
     func readInput(hasHungUp: Bool)
 }
 
-/// Watches those sockets of a loop that have no NIO channel. Confined to its loop, and closed when that loop shuts
+/// Watches the sockets that have no NIO channel. The poller belongs to one event loop, and closes when that loop shuts
 /// down.
 ///
-/// The poller adds the sockets to its own epoll instance, which is readable whenever one of the sockets is. NIO watches
-/// the descriptor of that instance through a pipe channel.
+/// The poller adds the sockets to its own epoll instance. That instance becomes readable whenever one of the sockets is
+/// readable. NIO watches the instance's descriptor through a pipe channel.
 ///
-/// NIO reads from every readable descriptor, but an epoll instance cannot be read. So after NIO has registered the
-/// descriptor, the poller uses `dup2` to point it at an eventfd, which can always be read. NIO's registration still
-/// refers to the epoll instance (epoll(7), question 6). NIO therefore calls `channelRead` exactly when a socket is
-/// ready.
+/// This needs a trick, because NIO reads from every readable descriptor, and an epoll instance cannot be read. After
+/// NIO has registered the descriptor, the poller uses `dup2` to point the descriptor at an eventfd, which can always be
+/// read. NIO still gets its events from the epoll instance (epoll(7), question 6), but reads from the eventfd. As a
+/// result, NIO calls `channelRead` exactly when a socket is ready.
 final class SocketPoller: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundIn = Never
 
-    /// How many sockets the loop serves in one iteration. If more are ready, the kernel reports the rest first in the
-    /// next iteration.
+    /// The maximum number of sockets that the event loop serves in one iteration. If more are ready, they go first in
+    /// the next iteration.
     private static let eventLimit = 1_024
 
     /// The buffer for all reads from the sockets. Its size limits one read.
@@ -110,7 +111,7 @@ final class SocketPoller: ChannelDuplexHandler {
     }
 
     func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
-        // NIO can remove its registration only if the descriptor refers to the epoll instance again.
+        // Point the watched descriptor back at the epoll instance. Otherwise, NIO cannot unregister the descriptor.
         if epoll >= 0 { try? replaceWatchedFile(with: epoll) }
         context.close(mode: mode, promise: promise)
     }
@@ -129,8 +130,8 @@ private func checked(_ result: CInt, _ call: String) throws -> CInt {
 }
 
 extension EventLoopFuture where Value == any Channel {
-    /// The channel that a bootstrap has made from an existing descriptor. A bootstrap does this synchronously if it is
-    /// called on the channel's event loop.
+    /// Returns the channel from this future, which must already be complete. A NIO bootstrap completes the future
+    /// synchronously when it wraps an existing descriptor on the channel's own event loop.
     func completedValue() throws -> any Channel {
         var result: Result<any Channel, any Error>?
         assumeIsolated().whenComplete { result = $0 }

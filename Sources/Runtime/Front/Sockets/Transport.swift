@@ -1,7 +1,8 @@
 import Glibc
 import NIOCore
 
-/// How a connection reaches its socket. Do not keep a copy, because a bare socket can move to a channel.
+/// Access to a connection's socket, either directly or through a NIO channel. Do not keep a copy of this value, because
+/// a connection can switch from direct access to a channel.
 enum Transport {
     case bare(BareSocket)
     /// The context belongs to the last handler of the channel.
