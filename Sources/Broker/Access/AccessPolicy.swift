@@ -47,18 +47,18 @@ package struct Grant: Equatable, Sendable {
 /// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has separate
 /// rights for the topic's owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
-/// The `topics` claim of a token restricts everybody who uses the token, even an admin. The claim has no lists for
-/// `create` and `monitor`: its `manage` list applies to `create`, and its `read` list applies to `monitor`.
+/// A token can restrict its user further with a `topics` claim, even if the user is an admin. To create a topic, the
+/// user needs an entry in the claim's `manage` list. To see metrics, the user needs an entry in its `read` list.
 ///
-/// Users with `monitor` can read `$audit`. Nobody can write to it.
+/// Users with the `monitor` permission can read `$audit`. Nobody can write to that topic.
 package struct AccessPolicy: Equatable, Sendable {
     /// The built-in role that bypasses all role and permission mask checks.
     package static let admin = "admin"
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// In this role, the placeholder `{sub}` stands for the user's name even if that name comes from another
-    /// application (``Principal/isForeign``). In all other roles, a filter with `{sub}` gives such a user no access.
+    /// Centrifugo users are managed by another application (``Principal/isForeign``). For them, topic filters with the
+    /// user name placeholder `{sub}` work only in this role.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -98,8 +98,7 @@ package struct AccessPolicy: Equatable, Sendable {
     }
 
     /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the
-    /// topic is created. The owner and the permission mask come from the matching topic rule. Returns nil if either is
-    /// missing.
+    /// topic is created. Returns nil unless the matching topic rule sets both the owner and the permission mask.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -177,10 +176,10 @@ package struct AccessPolicy: Equatable, Sendable {
             + "\(action.rawValue) the topic"
     }
 
-    /// The refusal for an action on a topic that does not exist.
+    /// Returns the error to send when a client tries to use a topic that does not exist.
     ///
-    /// A principal is told that the topic is missing only if it may perform the action or may create the topic. All
-    /// others get a permission error, so they cannot probe which topics exist.
+    /// A client that may use or create the topic is told that it is missing. All other clients get a permission error,
+    /// so they cannot probe which topics exist.
     package func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
         guard let refusal = self.refusal(of: action, on: name, nil, for: principal),
             self.refusal(of: .create, on: name, nil, for: principal) != nil
@@ -219,11 +218,11 @@ package struct AccessPolicy: Equatable, Sendable {
         return hasGrant && isNarrowed != true ? nil : refusal(.monitor, "$monitor", principal)
     }
 
-    /// The reason why a principal may not send a request to a topic's responders; nil if it may.
+    /// Returns the reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing. For a system topic, however, the principal needs no role, as
-    /// long as the permission mask and the token's `topics` claim allow the request. This is safe, because only an
-    /// admin can create a system topic and so choose its permission mask.
+    /// A request needs the same permission as publishing, except that roles are not checked on a system topic. There,
+    /// only the topic's permission mask and the token's `topics` claim apply. The mask can be trusted, because only
+    /// admins can create system topics.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -253,11 +252,12 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    /// Whether an action is allowed on a topic. The closure `isNamed` tells whether the user's roles, or the token's
-    /// `topics` claim, explicitly allow a given action on a given topic.
+    /// Whether an action is allowed on a topic.
     ///
-    /// The result is that of `isNamed`, with two exceptions. Consuming needs `read`, and either `consume` or `write`.
-    /// And a user who may read or consume a topic may do the same with its dead-letter topic.
+    /// Most actions must be allowed explicitly. Consuming needs `read`, and either `consume` or `write`. Permission to
+    /// read or consume a topic also covers its dead-letter topic.
+    ///
+    /// - Parameter isNamed: whether the user's roles or token explicitly allow an action on a topic.
     fileprivate static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
@@ -278,15 +278,15 @@ package struct AccessPolicy: Equatable, Sendable {
 }
 
 extension Principal {
-    /// The groups of a topic that this principal creates for `owner`.
+    /// Returns the user groups to assign to a new topic that this principal creates for `owner`.
     ///
-    /// If the owner is another user, the topic does not get the creator's user groups. The owner cannot see who is in
-    /// those groups, and could give rights to strangers by mistake. Groups whose names start with `$` are kept, because
-    /// applications such as Pusher need them to access their channels.
+    /// A topic that is created for another user does not inherit the creator's groups. That user cannot see who is in
+    /// them, and could give rights to strangers by mistake. Groups whose names start with `$` are still inherited,
+    /// because applications such as Pusher need them to access their channels.
     ///
-    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``. An
-    /// anonymous admin is the exception. On a node without authentication, every client is such an admin, and the
-    /// topics must not belong to strangers once authentication is switched on.
+    /// A topic that an anonymous client creates for itself also gets ``TopicDefinition/anonymousGroup``, unless the
+    /// client is an admin. The reason: while authentication is off, every client is an anonymous admin. Topics from
+    /// that time must not belong to all anonymous clients once authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
         guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
         return isAnonymous && !roles.contains(AccessPolicy.admin) ? groups + [TopicDefinition.anonymousGroup] : groups
@@ -325,7 +325,8 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
-    /// Marks a topic that belongs to the anonymous clients. Any other topic with an empty owner belongs to nobody.
+    /// The group that marks a topic as owned by all anonymous clients. A topic that has an empty owner name and lacks
+    /// this group belongs to nobody.
     fileprivate static let anonymousGroup = "$anonymous"
 
     /// The rights that apply to rows.
@@ -345,10 +346,10 @@ extension TopicDefinition {
         }
     }
 
-    /// Whether the permission mask allows the action for a principal with ``Principal/delegatedRights``.
+    /// Whether the topic's permission mask allows the action for a user of another application, such as Centrifugo (see
+    /// ``Principal/delegatedRights``).
     ///
-    /// Such a principal always counts as a guest. Its user name comes from another application, so it is not the
-    /// topic's owner even if the names are equal.
+    /// These users always count as guests, even if one has the same name as the topic's owner.
     fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
         let needed: PermissionMask.Rights = action == .read ? .read : .execute
         return kind == .stream && settings.permission.guest.contains(needed)

@@ -49,7 +49,8 @@ package final class Authorizer {
 
     /// Checks again that the session may read a topic. Returns nil if it may, and the refusal otherwise.
     ///
-    /// - Parameter generation: the topic's generation at the time of the first check; nil accepts any generation.
+    /// - Parameter generation: the generation that the topic had at the first check. It differs if the topic was
+    ///   deleted and created again. Pass nil to skip the comparison.
     package func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
         guard let topic = context.topics.index(of: name),
             generation == nil || context.topics[topic].definition.generation == generation
@@ -59,8 +60,8 @@ package final class Authorizer {
 
     /// Returns the result of a read if the session may still read the topic, and a refusal otherwise.
     ///
-    /// Another thread carries out the read, some time after the request was authorized. So the result can contain data
-    /// that was written after the session lost its permission.
+    /// The second check is needed because reads run later, on another thread. Their result can contain data that was
+    /// written after the session lost its permission.
     package func permitted<Value>(
         _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -106,9 +107,9 @@ package final class Authorizer {
         return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 
-    /// Checks a topic's current definition, and returns why a session cannot be a group member there; nil if it can.
+    /// Returns the reason why the session may not be in a queue group on this topic; nil if it may.
     ///
-    /// Call this again after every wait. In the meantime, the topic may have been changed or replaced.
+    /// Call this again after every asynchronous step, because the topic may have been changed or replaced meanwhile.
     func memberRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex, acknowledges: Bool) -> Refusal? {
         if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
         guard let definition = context.topics[ifKnown: topic]?.definition else { return nil }
@@ -160,7 +161,7 @@ package final class Authorizer {
         _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        // Apply the pending records first: another loop or a peer may just have changed who manages the topic.
+        // Catch up with the log first: another event loop or node may just have changed who manages the topic.
         context.deliverPending(&turn)
         switch find(name, toDo: .manage, sessionIndex, &turn) {
         case .success(let topic): return topic
@@ -211,8 +212,8 @@ package final class Authorizer {
         return denial ?? context.access.refusalOfMissing(name, action, for: principal)
     }
 
-    /// Predicts the definition of a topic that does not exist yet. The shard checks the predicted permission mask to
-    /// decide whether `principal` may subscribe. If the result is nil, the shard checks only the principal's roles.
+    /// Predicts the definition of a topic that does not exist yet, so that a subscriber can be checked against its
+    /// future permission mask. Returns nil if no prediction is possible. Only the subscriber's roles are checked then.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
     }
@@ -232,8 +233,8 @@ package final class Authorizer {
         return visibility(of: item, message, sessionIndex, &reportReaders)
     }
 
-    /// The same decision for one of many sessions. Pass the same `reportReaders` for all of them, so that a report is
-    /// parsed only once.
+    /// Decides whether a session may see a message that is being sent to many sessions. Pass the same `reportReaders`
+    /// for all of them, so that a schedule's report is parsed only once.
     func visibility(
         of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex,
         _ reportReaders: inout ScheduleReport.Readers?
@@ -283,8 +284,8 @@ package final class Authorizer {
         let areSameTopics =
             current.count == audience.topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
-        // Tables and the topic of schedule reports can hold messages that are hidden from a user. If the schedule uses
-        // such a topic, its report could reveal something about those messages.
+        // A report could reveal details of the messages that the schedule has read. That is safe only if no message is
+        // hidden from the topic's readers, which rules out tables and `$schedules`.
         let hideNothing = zip(audience.topics, definitions).allSatisfy {
             $1.kind == .stream && $0.text != ScheduleReport.topic
         }
@@ -340,6 +341,7 @@ enum RowVisibility {
 }
 
 extension Message {
-    /// The source of a row that was fed from a database. The source of other rows is the session that wrote them.
+    /// The `source` value of rows that are copied from a database. For other rows, `source` is the id of the session
+    /// that wrote them.
     static let databaseSource = "database"
 }

@@ -5,7 +5,7 @@ package struct PersonalFilter: Equatable, Sendable {
     private static let placeholder = "{sub}"
 
     private let levels: [Substring]
-    /// Whether the filter can match system topics. It cannot if its first level is a wildcard or the placeholder.
+    /// Whether the filter can match system topics. False if its first level is a wildcard or `{sub}`.
     private let isForSystem: Bool
 
     /// Parses a filter. Returns nil if no level of `text` is the placeholder `{sub}`.
@@ -22,8 +22,8 @@ package struct PersonalFilter: Equatable, Sendable {
     /// The filter as written in the configuration.
     package var text: String { levels.joined(separator: "/") }
 
-    /// Whether the filter matches a topic's name for this user. The user's name is compared literally with one level of
-    /// the topic's name. Wildcards and slashes in a user name such as `ann/#` therefore give no extra access.
+    /// Whether the filter matches a topic for this user. The user's name must equal exactly one level of the topic's
+    /// name. It is never treated as a pattern, so a user named `ann/#` gains no extra access.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {
         guard !principal.isAnonymous, !principal.user.isEmpty, isForSystem || !name.isSystem else { return false }
         let given = name.text.topicLevels

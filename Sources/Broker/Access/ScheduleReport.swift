@@ -12,8 +12,8 @@ package enum ScheduleReport {
         /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
         /// report.
         let audience: (owner: String?, topics: [TopicName])?
-        /// The definitions of the topics in `audience`. A user who may read all of these topics may read the report. If
-        /// nil, only admins and the schedule's owner may read the report.
+        /// The definitions of the schedule's topics. A user who may read all of them may read the report. If this is
+        /// nil, only admins and the schedule's owner may read it.
         let streams: [TopicDefinition]?
     }
 
@@ -25,14 +25,14 @@ package enum ScheduleReport {
     /// The JSON key under which a report names the schedule's creator.
     package static let ownerKey: StaticString = "owner"
 
-    /// The header that lists the roles and groups that a query ran with. It is reserved, so no client sees it.
+    /// The internal header that lists the roles and groups that a query ran with. Clients never see it.
     private static let rightsHeader = ":rights"
 
-    /// The header that lists the generation of each of the report's topics. It is reserved, so no client sees it.
+    /// The internal header that lists the generation of each topic in the report. Clients never see it.
     private static let generationsHeader = ":generations"
 
-    /// Returns the generation of each of a schedule's topics, or 0 if the topic is missing or its name is invalid. A
-    /// topic also counts as missing if another user has reused its name since the schedule was created.
+    /// Returns the generation of each topic that a schedule uses. The value is 0 for an invalid name, a missing topic,
+    /// or a topic that another user has created under that name since the schedule was set up.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -52,8 +52,8 @@ package enum ScheduleReport {
 
     /// Whether a report is about exactly these topics, rather than earlier or later topics with the same names.
     static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
-        // Older nodes do not write the header, so compare times instead. A report cannot be about a topic that was
-        // created after the report.
+        // Reports from older nodes have no header with topic generations. For those, just check that every topic is
+        // older than the report.
         guard let listed = report.header(generationsHeader) else { return topics.allSatisfy { $0.created < time } }
         return listed.elementsEqual(header(generations: topics.map(\.generation)).value)
     }
@@ -66,11 +66,10 @@ package enum ScheduleReport {
         return [MessageHeader(name: rightsHeader, value: writer.bytes)]
     }
 
-    /// Whether the current token of a schedule's creator has the rights that the schedule ran with.
+    /// Whether a schedule's creator still has the rights that the schedule ran with.
     ///
-    /// A schedule keeps running with its creator's original roles and groups, even if the creator loses them. The
-    /// report of a query could then reveal data that the creator may no longer read, such as a number of rows. This
-    /// check prevents that.
+    /// A schedule keeps its creator's original roles and groups, even if the creator loses them. Without this check, a
+    /// query's report could reveal data that the creator may no longer read, such as a row count.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

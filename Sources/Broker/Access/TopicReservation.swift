@@ -4,7 +4,7 @@ import Model
 /// topics, no matter who creates them. Otherwise, a user could create a channel's topic before the application does,
 /// and lock the application out.
 package struct TopicReservation: Equatable, Sendable {
-    /// The owner of the reserved topics. Each of these topics also gets one group, which has the same name.
+    /// The owner of the reserved topics. This name is also used as each topic's only group.
     let owner: String
     /// The permission mask of the topics that the application itself creates.
     let channelPermission: PermissionMask
@@ -27,8 +27,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// The default permission mask of a reserved topic that a user creates before the application does. The application
-    /// is in the topic's group, so it gets its access through the mask's group rights.
+    /// Returns the default permission mask for a reserved topic that is created by a user, not by the application. The
+    /// mask includes group rights, because the application accesses the topic as a group member.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

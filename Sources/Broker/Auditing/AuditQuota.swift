@@ -7,7 +7,8 @@ import Model
 package struct AuditQuota {
     /// Each user's daily quota on each node: 512 KiB, enough for about 1,500 actions.
     ///
-    /// `$audit` keeps up to 256 MiB for 90 days. In that time, a user can add at most 45 MiB through one node.
+    /// `$audit` keeps entries for 90 days and holds up to 256 MiB. In 90 days, one user can add at most 45 MiB per
+    /// node.
     package static let bytesPerDay = 512 << 10
     /// The maximum number of users with an individual quota. All other users share a single quota.
     package static let userLimit = 10_000

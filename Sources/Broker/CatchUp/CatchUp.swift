@@ -14,8 +14,8 @@ final class CatchUp {
         self.feeds = feeds
     }
 
-    /// Takes the next step for a subscriber that is catching up from the log. If the subscriber has caught up, it joins
-    /// the live stream. Otherwise, a read of the next page is queued. Does nothing while a read is in progress.
+    /// Advances a subscriber that is catching up from the log. Switches it to live delivery if it has caught up, and
+    /// otherwise queues a read of the next page. Does nothing while a read is in progress.
     func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = feeds.reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !context.sessions[sessionIndex].isCongested
@@ -26,8 +26,8 @@ final class CatchUp {
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Moves a reader from the log to the live stream if possible, and returns whether it did. This is possible if the
-    /// reader has caught up, or if the reader's remaining messages are all in the topic's catch-up buffer.
+    /// Switches a subscriber from the log to live delivery if possible, and returns whether it did. The switch is
+    /// possible once the topic's in-memory buffer holds every message that the subscriber still needs.
     private func joinLiveIfCaughtUp(
         _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {
@@ -46,7 +46,7 @@ final class CatchUp {
 
     /// Delivers a page that was read for a subscriber, and continues the catch-up.
     ///
-    /// - Returns: the refusal if the read has failed. The caller must then end the feed.
+    /// - Returns: an error if the read failed. The caller must then stop delivering the topic to this subscriber.
     func pageRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
@@ -96,8 +96,10 @@ final class CatchUp {
         }
     }
 
-    /// Delivers one message to a reader. Offsets may be missing between the reader's cursor and this message. If `jump`
-    /// is set, they are reported as a gap, with `jump` as the reason. If `jump` is nil, they are skipped silently.
+    /// Delivers one message to a subscriber that is catching up.
+    ///
+    /// - Parameter jump: the reason to report if offsets are missing before this message. Pass nil to skip missing
+    ///   offsets silently.
     private func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
@@ -126,7 +128,7 @@ final class CatchUp {
         feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
     }
 
-    /// Reports a gap to a reader, excluding the part that the reader has already passed.
+    /// Tells a subscriber that a range of messages is missing. Offsets up to the subscriber's cursor are left out.
     private func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let seen = feeds.reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
             let name = context.topics[ifKnown: topic]?.name
@@ -143,8 +145,7 @@ final class CatchUp {
     /// Starts a session's catch-up at the cursor of `page`. If messages are missing at that position, first reports
     /// them as gaps.
     func continueReading(from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // Report only the gaps that directly follow the cursor. Later gaps are reported in order with the messages, as
-        // pages are read.
+        // Report only the gaps at the start of the page. Later gaps are reported as the subscriber reaches them.
         for gap in page.gaps where gap.from - 1 <= feeds.reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {
             reportGap(gap, sessionIndex, topic, &turn)
         }
@@ -153,8 +154,8 @@ final class CatchUp {
     }
 
     func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // A new topic can already have messages, if they reached this node before the record that creates the topic.
-        // The session must then read them from the log.
+        // Even a new topic can have messages, because they can reach this node before the topic's definition does. The
+        // session must read those messages from the log.
         guard !context.topics[topic].delivered.isEmpty else {
             return feeds.follow(sessionIndex, topic, from: Cursor(), &turn)
         }
@@ -169,8 +170,8 @@ final class CatchUp {
         guard let sessionIndex = context.sessions.index(of: connection), !context.sessions[sessionIndex].isCongested
         else { return }
         context.sessions[sessionIndex].isCongested = true
-        // Do not count an HTTP request as a slow consumer. Such a request reports congestion on purpose, to make the
-        // shard send the result one chunk at a time.
+        // HTTP requests do not count as slow consumers. They signal congestion on purpose, to receive their result one
+        // chunk at a time.
         if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
         for topic in context.sessions[sessionIndex].feeds.keys.sorted() {
             let heads = context.topics[topic].heads

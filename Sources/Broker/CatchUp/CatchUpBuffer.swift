@@ -7,7 +7,7 @@ import Model
 /// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
-    /// The buffer holds every message of the topic whose local sequence number is greater than this one.
+    /// The buffer is complete after this local sequence number: it holds all later messages of the topic.
     private var floor: UInt64 = 0
     private var messages = Deque<Sequenced>()
     private var bytes = 0
@@ -47,7 +47,7 @@ package struct CatchUpBuffer {
     /// The approximate memory use of a message without its payload.
     private static let bytesPerMessage = 256
 
-    /// Drops all messages. The readers then get them from the log instead.
+    /// Drops all messages. Subscribers that still need them must read them from the log.
     mutating func removeAll() {
         floor = messages.last?.sequence ?? floor
         (messages, bytes) = ([], 0)

@@ -1,8 +1,8 @@
 import Model
 
-/// Passes a queued read to the part that asked for it.
+/// Runs a queued read by passing it to the component that requested it.
 protocol ReadStarter: AnyObject {
-    /// Returns false if the session's other reads must wait for the next iteration of the event loop.
+    /// Starts a read. Returns false if the session's other reads must wait for the next iteration of the event loop.
     func start(_ job: Session.ReadJob, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool
 }
 
@@ -10,7 +10,7 @@ protocol ReadStarter: AnyObject {
 final class ReadScheduler {
     private let context: ShardContext
     private let authorizer: Authorizer
-    /// Set once, after all parts exist.
+    /// Set once, after all components of the shard have been created.
     unowned var starter: (any ReadStarter)?
 
     init(context: ShardContext, authorizer: Authorizer) {
@@ -84,7 +84,8 @@ final class ReadScheduler {
         startReads(sessionIndex, &turn)
     }
 
-    /// Ends a session's read. If the session is still open, lets `use` process the result, and starts the next reads.
+    /// Handles the completion of a log read. If the session is still open, calls `use` to process the result and then
+    /// starts the session's next queued reads.
     func endRead(of connection: ConnectionID, _ turn: inout Turn, use: (SessionIndex, inout Turn) -> Void) {
         guard let sessionIndex = context.sessions.index(of: connection) else { return }
         context.sessions[sessionIndex].reads.readEnded()

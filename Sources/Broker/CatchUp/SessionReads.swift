@@ -5,11 +5,11 @@ import DequeModule
 /// The queue is bounded: it has at most one job per subscribed topic, and one per pending request.
 package struct SessionReads<Job> {
     private var waiting = Deque<(job: Job, bytes: Int)>()
-    /// The size of the data that the queued jobs hold.
+    /// The total size of the request data in the queued jobs, in bytes.
     private(set) var byteCount = 0
     private var runningCount = 0
-    /// How many topic names the session has scanned for `listTopics` requests since the scan last paused. A long scan
-    /// pauses regularly, so that other sessions can run.
+    /// The number of topic names that `listTopics` has scanned for this session since its last pause. Long scans pause
+    /// regularly so that other sessions can run.
     package private(set) var namesChecked = 0
 
     package init() {}
@@ -24,7 +24,7 @@ package struct SessionReads<Job> {
     package mutating func dequeue(limit: Int) -> Job? {
         guard runningCount < limit, let next = waiting.popFirst() else { return nil }
         byteCount -= next.bytes
-        // Free the storage, which may have held a job for each of thousands of topics.
+        // Free the queue's memory, because it may have grown to thousands of jobs.
         if waiting.isEmpty { waiting = [] }
         return next.job
     }

@@ -16,7 +16,8 @@ package struct ChannelOptions: Sendable {
 
     /// What a subscription does if its topic does not exist.
     package enum MissingTopic: Sendable {
-        /// The subscription is refused, unless a topic rule creates the topic.
+        /// The subscription is refused, unless the configuration says to create such topics on first use
+        /// (``TopicRule``).
         case refuse
         /// The topic is created if the session may create it.
         case create(TopicDefaults)
@@ -30,12 +31,12 @@ package struct ChannelOptions: Sendable {
     var topicDefaults: TopicDefaults? { if case .create(let defaults) = missingTopic { defaults } else { nil } }
 }
 
-/// A protocol's settings for the topics that it creates on first use. A matching ``TopicRule`` takes precedence.
+/// Default settings for the topics that a protocol creates on first use. A matching ``TopicRule`` overrides them.
 package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
-    /// The retention to use if ``retention`` is nil and the node's default is unlimited.
+    /// The retention to use instead of an unlimited node default. Ignored if ``retention`` is set.
     package var fallbackRetention: Retention?
     /// The permission mask of the new topic; nil for the node's default.
     package var permission: PermissionMask?
@@ -57,8 +58,8 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// The cluster counts the subscriptions to a topic. These options say whether a subscription is included in that count,
-/// and which updates the subscriber receives.
+/// Options for a topic's cluster-wide subscriber count: whether a subscription is counted, and which updates it
+/// receives.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 
@@ -72,7 +73,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// Unlike other subscribers, it gets these events and the list of members even if the topic has more than
-    /// ``ShardSettings/listedMembers`` members.
+    /// The limit ``ShardSettings/listedMembers`` does not apply: the subscriber gets these events and the member list
+    /// however many members the topic has.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

@@ -31,15 +31,14 @@ package enum Command: Sendable {
     case cancelQuery([UInt8])
     /// Replaces the session's principal with the principal from a new token.
     case authenticate(token: String)
-    /// Replaces the session's principal without a token check, because the protocol has already verified the new
-    /// principal. Takes effect before the next request. Answered by ``Reply/authenticated(_:)``.
+    /// Replaces the session's principal with one that the protocol handler has already verified. No token is checked.
+    /// Takes effect before the next request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Sets the topics that the session watches, replacing the previous list. The session learns when each topic
-    /// becomes occupied or empty. A topic is occupied if it has a subscription with the option
-    /// ``OccupancyOptions/counted``.
+    /// Watches topics, to learn when each one gains its first subscriber or loses its last. The list replaces the
+    /// previous one. Only subscriptions with the option ``OccupancyOptions/counted`` are counted.
     ///
-    /// The session first gets the number of such subscriptions for each topic as ``Notice/presenceCount(_:_:)``, and
-    /// then ``Reply/pong``. After that, it gets a notice whenever a count changes from 0 or to 0.
+    /// The session first gets each topic's subscriber count as ``Notice/presenceCount(_:_:)``, and then ``Reply/pong``.
+    /// After that, it gets a notice whenever a count changes from 0 or to 0.
     ///
     /// No permission is checked, so the protocol must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
@@ -71,8 +70,8 @@ package enum Command: Sendable {
     case ping
     /// Closes the connection with a WebSocket close code, because the client is done or has violated the protocol.
     case close(code: UInt16, reason: String)
-    /// Takes the place of a request that the protocol found to be invalid. This command waits in the queue like any
-    /// other, and is refused when its turn comes. This keeps the replies in the order of the requests.
+    /// A placeholder for an invalid request. It waits in the queue like any other command before the error is sent, so
+    /// that replies stay in the order of the requests.
     case refuse(Refusal)
 
     /// A subscription to one or more topics. Each filter gets its own reply.
@@ -84,11 +83,10 @@ package enum Command: Sendable {
         package var presence: PresenceOptions
         /// Whether the connection answers the topic's requests. Only allowed with an exact topic name.
         package var responds: Bool
-        /// Whether the subscriber first gets the table's current rows, and then the changes. A nil value counts as
-        /// false. Ignored if `since` is set.
+        /// Whether the subscriber gets the table's current rows before it gets changes; nil means false. Ignored if
+        /// `since` is set.
         package var snapshot: Bool?
-        /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
-        /// conditions.
+        /// The queue group to join. Requires an exact topic name, and cannot be combined with `since` or conditions.
         package var group: GroupOptions?
         package var channel = ChannelOptions()
 
@@ -140,8 +138,7 @@ package enum Command: Sendable {
         case start(ReadStart)
         /// Each topic starts at its cursor. A topic without a cursor starts at its oldest message.
         case cursors([TopicName: Cursor])
-        /// Each topic starts at its cursor. A topic without a cursor starts at its first message whose time is
-        /// `othersAfter` or later.
+        /// Each topic starts at its cursor. Topics without a cursor start at the time `othersAfter`, inclusive.
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
@@ -165,15 +162,15 @@ package enum Command: Sendable {
         /// The message's headers, at most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of
         /// the message.
         package var headers: [MessageHeader] = []
-        /// The id of a session that must not receive the message, on any node. History and queue groups ignore this
-        /// exclusion.
+        /// The id of a session that must not receive the message, whichever node it is on. The session can still get
+        /// the message from history or through a queue group.
         package var excludedSession: String?
         package var event: String
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
-        /// Decides what happens if the publisher asks for `stored` or `replicated`, but the topic is kept only in
-        /// memory. If true, the message is acknowledged as `accepted`. If false, it is refused.
+        /// If true, a message to an in-memory topic is acknowledged as `accepted` even if the publisher asked for
+        /// `stored` or `replicated`. If false, such a message is refused.
         package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
@@ -186,8 +183,8 @@ package enum Command: Sendable {
         /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
         /// name. Clients cannot.
         package var publisher: String?
-        /// If a schedule publishes this message: the time when the schedule was created. The message is refused if
-        /// another user has reused the topic's name since then.
+        /// The creation time of the schedule that publishes this message, if any. The message is refused if the topic
+        /// was deleted after that time and created again with a different owner.
         package var scheduledAt: HybridTime?
 
         package init(
@@ -227,8 +224,8 @@ package enum Command: Sendable {
         /// The reply's data: one JSON value, exactly as the responder sent it. It can be empty in the last reply.
         package var payload: [UInt8]
         package var isLast: Bool
-        /// The responder's error message; nil if the request did not fail. A reply with a failure is the last one and
-        /// has no payload.
+        /// The responder's error message; nil if the request did not fail. An error reply has no payload and ends the
+        /// answer.
         package var failure: String?
 
         package init(replyTo: UInt64, payload: [UInt8], isLast: Bool) {
@@ -249,10 +246,11 @@ package enum Command: Sendable {
     /// An operator's request to trace messages.
     package struct Trace: Sendable {
         package var subject: TraceSubject
-        /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
+        /// Whether to keep reporting what happens to new messages. If false, the reply only describes the topic's
+        /// subscribers.
         package var follows: Bool
-        /// The principal of the traced user. If that user is not connected, the trace uses this principal to check
-        /// whether the user may read the topic. It is nil if the principal is unknown.
+        /// The roles and groups of the traced user, if known. They let the trace check the user's read permission while
+        /// the user is offline.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {
@@ -269,11 +267,11 @@ package enum Command: Sendable {
         package var retention: Retention
         /// The topic's permission mask; nil for the configured default.
         package var permission: PermissionMask?
-        /// The topic's owner. If nil, the owner from the configuration applies; if none is configured, the creator
-        /// becomes the owner. Only an admin may name another user.
+        /// The topic's owner. Defaults to the configured owner, or else to the creator. Only an admin may name another
+        /// user.
         package var owner: String?
-        /// If true, the topic must exist, and is replaced with an empty one. The new topic takes all its properties
-        /// from the old one. This needs the permission to delete the topic.
+        /// If true, an existing topic is replaced with an empty one that has the same properties. The topic must exist,
+        /// and the user needs permission to delete it.
         package var replacesTopic = false
 
         package init(
@@ -307,7 +305,7 @@ package enum Command: Sendable {
         package var topic: TopicName
         package var since: ReadStart?
         package var until: WallTime?
-        /// Only messages before this stamp. Clients use it instead of `since` to page backwards.
+        /// Returns only messages older than this position. Clients use it instead of `since` to page backwards.
         package var before: Stamp?
         /// The maximum number of messages to return, from 1 to 1,000; default 100.
         package var limit: Int

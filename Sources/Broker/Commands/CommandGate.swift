@@ -1,6 +1,6 @@
 import Model
 
-/// Decides whether a command may run now, or must wait until the loop has delivered earlier records.
+/// Decides whether a command may run now, or must wait until this event loop has processed earlier log records.
 final class CommandGate {
     private let context: ShardContext
     private let topicHandler: TopicHandler
@@ -14,8 +14,8 @@ final class CommandGate {
         self.deliverer = deliverer
     }
 
-    /// Delivers the records that a request needs, as far as they fit into this step. Returns false if the request must
-    /// wait for further steps.
+    /// Processes the pending log records that a request depends on, up to the work limit of one event loop iteration.
+    /// Returns false if the request cannot run yet.
     func prepare(_ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn)
         -> Bool
     {
@@ -41,10 +41,11 @@ final class CommandGate {
         return command.namedTopics.contains(where: context.isOutdated)
     }
 
-    /// Creates the topics that a command would create on first use. Returns false if the command must wait until this
-    /// loop has applied a creation. Call it again afterwards.
+    /// Creates any missing topics that the command would create on first use. Returns false if a new topic is not yet
+    /// visible on this event loop. In that case, call this again later.
     ///
-    /// A running command cannot wait. It would have to deliver all earlier records at once to see its new topic.
+    /// This happens before the command runs, because a running command cannot pause. To see its new topic, it would
+    /// have to block the loop and process all pending records.
     private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         if let message = command.message {
             guard context.topics.index(of: message.topic) == nil, validator.checkFormat(of: message) == nil else {

@@ -87,8 +87,8 @@ extension JSONWriter {
 }
 
 extension Command.Publish {
-    /// Applies the fields `encoding` and `headers` of a JSON request to this publish. If `encoding` is given, the
-    /// payload is decoded from `message`, which must then be a JSON string.
+    /// Sets the payload and headers from the fields of a JSON publish request. If `encoding` is given, `message` must
+    /// be a JSON string, which is decoded to get the payload.
     package mutating func setContent(_ message: JSONView, encoding: JSONView?, headers: JSONView?) throws(Refusal) {
         if let headers, !headers.isNull { self.headers = try Self.headers(in: headers) }
         guard let encoding, !encoding.isNull else { return }

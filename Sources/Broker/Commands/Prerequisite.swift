@@ -1,9 +1,10 @@
 import Model
 
-/// Which records a shard must deliver before it runs a command. Only the records count that the node had when the
-/// command arrived. Otherwise a steady flow of new records could keep the command waiting forever.
+/// Which log records a shard must process before it runs a command. Records that arrive after the command are ignored,
+/// because a steady flow of them could keep it waiting forever.
 ///
-/// A command also waits for every change to the topics that it names (``Command/namedTopics``), even for a later one.
+/// In addition, a command always waits for pending changes to its own topics (``Command/namedTopics``), no matter when
+/// those changes arrived.
 enum Prerequisite {
     case nothing
     /// All records that create, change or delete a topic.
@@ -24,7 +25,7 @@ extension Command {
         }
     }
 
-    /// The topics that the command names without a wildcard, and whose permissions decide whether it may run.
+    /// The topics whose permissions decide whether the command may run. Wildcard filters are not included.
     var namedTopics: [TopicName] {
         switch self {
         case .publish, .consumer(.open): message.map { [$0.topic] } ?? []
@@ -53,7 +54,7 @@ extension Command {
 }
 
 extension Request {
-    /// Whether the request may run before the records that its session has written are delivered.
+    /// Whether the request may run while the same session's earlier writes are still waiting to be delivered.
     var mayOvertakeOwnWrites: Bool {
         switch command {
         case .ping: !reference.wantsReply

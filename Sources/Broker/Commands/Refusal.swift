@@ -15,8 +15,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case rowUnknown(TopicName, String)
     /// The client asked for rows of a topic that is not a table.
     case notATable(TopicName)
-    /// The feature is not implemented, or is not available for this kind of topic. The text says which of the two is
-    /// the case.
+    /// The feature is not implemented, or is not available for this kind of topic. The text gives details.
     case notSupported(String)
     /// The client's cursor refers to old partitions that this node no longer knows. The node therefore cannot tell
     /// which messages the client missed.
@@ -30,7 +29,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case addressLimit
     /// Too many clients are connecting at the same time.
     case connectRateLimit
-    /// The request has no token, and its `Origin` or `Host` header is not allowed without one. The text gives the cause
+    /// A request without a token came with an `Origin` or `Host` header that is not allowed. The text gives the cause
     /// and the fix.
     case originForbidden(String)
     case subscriptionLimit(Int)
@@ -49,12 +48,11 @@ package enum Refusal: Error, Equatable, Sendable {
     case queryQueueLimit(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// The user cannot create another queue group with acknowledgements, because a topic or the cluster has reached its
-    /// limit. The first value is that topic, or nil for the cluster. `all` is the number of groups that exist there,
-    /// and `own` is how many of them the user created.
+    /// A topic or the whole cluster has too many queue groups that use acknowledgements. The first value is the topic,
+    /// or nil for the cluster. `all` is the number of these groups, and `own` is how many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
-    /// The user is in too many consumer groups. If `isPerTopic` is true, the limit is on groups with overlapping topic
-    /// filters, such as `a/b` and `a/#`. Otherwise, it is on all of the user's groups.
+    /// The user is in too many consumer groups. If `isPerTopic` is true, only groups with overlapping topic filters
+    /// were counted, such as `a/b` and `a/#`.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)
@@ -65,8 +63,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case unavailable(String)
     /// The cluster has no member with this name. The text lists the members.
     case memberUnknown(String)
-    /// At the moment, the member cannot leave the cluster or be removed from it. The text gives the reason and suggests
-    /// a fix.
+    /// The member cannot leave or be removed from the cluster right now. The text gives the reason and suggests a fix.
     case memberNeeded(String)
     /// The node is already making a backup. The text identifies the backup and says what to do.
     case backupUnderWay(String)

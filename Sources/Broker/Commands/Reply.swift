@@ -10,7 +10,7 @@ package enum Reply: Sendable {
     indirect case topicCreated(TopicDefinition)
     indirect case topicChanged(TopicDefinition)
     case topicDestroyed(TopicName)
-    /// `more` is true if the limit truncated the list.
+    /// A list of topics. `more` is true if the list was cut off at the limit.
     case topics([TopicDefinition], more: Bool)
     indirect case topic(TopicDescription)
     case permission(TopicDefinition)
@@ -22,7 +22,7 @@ package enum Reply: Sendable {
     /// The newest version of a row.
     case row(TopicName, Sequenced)
     indirect case retained(RetainedPage)
-    /// One chunk of a query's result. The last chunk has an `end`.
+    /// One chunk of a query's result. In the last chunk, `end` is set.
     indirect case rows(QueryChunk)
     /// How many queries were cancelled.
     case queriesCancelled(Int)

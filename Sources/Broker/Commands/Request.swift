@@ -11,8 +11,8 @@ package struct Request: Sendable {
     }
 }
 
-/// Lets a protocol match a reply to its command. The protocol passes this data with the command, and gets it back with
-/// the reply.
+/// Data that lets a protocol handler match a reply to its request. The handler passes it with the command and gets it
+/// back with the reply.
 package struct RequestReference: Sendable {
     /// The request id that the client chose, as raw text; nil if it gave none.
     package let id: [UInt8]?

@@ -3,25 +3,24 @@ import Model
 
 /// A consumer that is open on this event loop.
 ///
-/// This is a class, so that a method can change the consumer and the rest of the shard at the same time. With a struct
-/// stored in the shard, that would be an overlapping access. Only ``Consumers`` keeps a lasting reference to it.
+/// This is a class, so that a method can change both the consumer and the shard that stores it. With a struct, that
+/// would violate Swift's exclusive access rule. Only ``Consumers`` keeps a lasting reference to a consumer.
 package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has written a record that names the connection that now holds the consumer. While
-        /// that record is being replicated, the consumer looks for topics with unread messages.
+        /// The consumer directory has assigned the consumer to this connection. While that assignment is being
+        /// replicated, the consumer looks for topics with unread messages.
         case resuming(OpenedConsumer)
         case open
     }
 
     let address: ConsumerAddress
-    /// Identifies the consumer. The key changes only if the directory redirects the client to another consumer, which
-    /// can happen only in the stage `claiming`.
+    /// Identifies the consumer. It can change only while the consumer is being opened (`claiming`), if the consumer
+    /// directory redirects the client to a different consumer.
     var key: ConsumerKey
-    /// The connection that holds the consumer, and the `open` request that this connection sent. The value is nil for a
-    /// group's *dispatcher*: a consumer without a connection, which reads messages and assigns them to the members of a
-    /// ``ConsumerGroup``.
+    /// The client's connection and its `open` request; nil for a *dispatcher*. A dispatcher is an internal consumer
+    /// that reads messages for a ``ConsumerGroup`` and assigns them to the group's members.
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
@@ -35,8 +34,8 @@ package final class Consumer {
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
-    /// The rights of the connection that holds the consumer, as last reported to the consumer directory; nil for a
-    /// group's dispatcher.
+    /// The client's identity and rights, as last reported to the consumer directory; nil if this consumer dispatches
+    /// for a group and so has no client.
     var reportedPrincipal: Principal?
 
     package init(
@@ -51,7 +50,8 @@ package final class Consumer {
 
     package var id: ConsumerID { address.id }
 
-    /// The approximate memory of the consumer in bytes, including messages that other connections share.
+    /// The consumer's approximate memory use in bytes. Messages are counted even if they are shared with other
+    /// connections.
     var byteCount: Int { window.byteCount + subscriptions.count * 512 + (reader.cursors.count + steps.count) * 256 }
 
     var isOpen: Bool { if case .open = stage { true } else { false } }
@@ -70,7 +70,7 @@ package final class Consumer {
         return (snapshot, progress.deliveries.last?.id.serial ?? 0)
     }
 
-    /// The subscriptions that should receive a message, excluding subscriptions to a group.
+    /// The consumer's subscriptions that should receive a message. Group subscriptions are not included.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
         if let session = message.excludedSession, sessions.contains(session) { return [] }
         let matches = subscriptions.matching(message.topic)
@@ -88,8 +88,8 @@ package final class Consumer {
         return min(wanted, offered)
     }
 
-    /// Whether the consumer must pause its work. Only a group's dispatcher pauses, when the work budget for the current
-    /// input (``Turn/groupBudget``) is used up.
+    /// Whether this consumer dispatches for a group and must pause because ``Turn/groupBudget`` is used up. Other
+    /// consumers never pause.
     func mustPause(_ turn: Turn) -> Bool { turn.groupBudget <= 0 && key.isGroup }
 
     /// Counts work towards ``Turn/groupBudget`` if this is a group's dispatcher.
@@ -97,8 +97,8 @@ package final class Consumer {
         if key.isGroup { turn.groupBudget -= steps }
     }
 
-    /// Makes a group's dispatcher retry a postponed topic, or all postponed topics if `topic` is nil. A dispatcher
-    /// postpones a topic when no member can take the topic's messages.
+    /// Makes a consumer group retry a topic that it postponed because no member could take the messages. Pass nil to
+    /// retry all postponed topics.
     func resumePostponed(_ topic: TopicName? = nil) {
         window.requeueSetAside(of: topic)
         if let topic { reader.unpark(topic) } else { reader.unparkAll() }
@@ -127,8 +127,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// A group retries the topics that it postponed because no member had room. Normally, a topic resumes as soon as a
-    /// member has room again. But if the members have many different sets of rights, the group watches only some of the
-    /// members. This timer lets the topic resume when one of the other members has room.
+    /// Time for a group to retry the topics that it postponed because all members were busy. This is a fallback.
+    /// Normally the group notices when a member has room again, but it cannot watch every member if their permissions
+    /// differ widely.
     case poll
 }

@@ -6,8 +6,8 @@ import Model
 /// It can outlive its connection and continue on any node. A session holds at most one consumer. All commands except
 /// ``open(_:)`` are refused until the reply to `open` has been sent.
 package enum ConsumerCommand: Sendable {
-    /// Creates or resumes a consumer. If another connection on any node holds the consumer, the consumer is first taken
-    /// away from that connection.
+    /// Creates or resumes a consumer. If the consumer is open on another connection, even on another node, this
+    /// connection takes it over.
     case open(ConsumerOptions)
     /// Adds subscriptions. If a subscription with the same ``ConsumerSubscription/id`` exists, it is replaced. The
     /// topics do not have to exist.
@@ -24,8 +24,9 @@ package enum ConsumerCommand: Sendable {
     /// Replaces the opaque state that the protocol stores with the consumer, at most 64 KiB. The reply is sent when the
     /// state is replicated.
     case setState([UInt8])
-    /// Detaches the consumer from the session. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the
-    /// connection ends without sending `close`, the expiry stays unchanged and the will message stays in effect.
+    /// Detaches the consumer from the session. A non-nil `expiry` replaces ``ConsumerOptions/expiry``.
+    ///
+    /// If a connection ends without this command, the consumer keeps its expiry and its will message.
     case close(expiry: Duration?, keepsWill: Bool)
 }
 
@@ -34,8 +35,8 @@ package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
     /// consumer.
     ///
-    /// If the client's token lacks the rights to open the existing consumer, the client gets a separate consumer
-    /// instead. Only clients with exactly the same rights use that separate consumer.
+    /// A client whose token has too few rights for the existing consumer gets a separate consumer under the same name.
+    /// That one is shared only by clients with exactly the same rights.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool
@@ -83,8 +84,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// The node assigns a number to the delivery and replicates that number before it sends the message. Every node
-    /// uses the same number when it resends the message, so the client can recognize the duplicate.
+    /// The delivery gets a number, which is replicated before the message is sent. Any node that resends the message
+    /// uses the same number, so the client can recognize the duplicate.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -103,8 +104,8 @@ package struct ConsumerSubscription: Equatable, Sendable {
             self.group = group
         }
 
-        /// Compares group names as bytes, as ``ConsumerKey`` does. Otherwise, one subscription could stand for two
-        /// groups.
+        /// Compares group names byte by byte, as ``ConsumerKey`` does. `String` equality would treat two groups as the
+        /// same if their names differ only in Unicode normalization.
         package static func == (left: ID, right: ID) -> Bool {
             left.filter == right.filter && left.group == right.group
                 && (left.group ?? "").utf8.elementsEqual((right.group ?? "").utf8)
@@ -112,7 +113,8 @@ package struct ConsumerSubscription: Equatable, Sendable {
 
         package func hash(into hasher: inout Hasher) {
             hasher.combine(filter)
-            // The hash of a `String` is the same for all spellings, so a client could make many ids collide.
+            // Hash the raw bytes. `String` gives all Unicode spellings of a name the same hash, which would let a
+            // client create many colliding ids.
             var name = group ?? ""
             name.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
         }
@@ -145,7 +147,7 @@ package enum ConsumerReply: Sendable {
     case done
 }
 
-/// A consumer that a session has just opened. Its unacknowledged deliveries are sent after this reply, in their
+/// The reply to opening a consumer. After this reply, the consumer's unacknowledged deliveries are resent in their
 /// original order.
 package struct OpenedConsumer: Sendable {
     package let isResumed: Bool
@@ -186,8 +188,8 @@ package struct ConsumerDelivery: Sendable {
     package let guarantee: DeliveryGuarantee
     /// Whether the message may have been sent before.
     package let isRedelivery: Bool
-    /// The subscriptions that match the message. All matching subscriptions without a group share one delivery. Each
-    /// subscription with a group gets a delivery of its own.
+    /// The subscriptions that match the message. A client gets one delivery for all its matching ordinary
+    /// subscriptions, and a separate delivery for each matching group subscription.
     package let subscriptions: [ConsumerSubscription]
     /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
     package let tag: [UInt8]

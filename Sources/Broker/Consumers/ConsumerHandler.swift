@@ -1,7 +1,7 @@
 import Model
 
-/// Receives the commands, messages and deadlines of consumers. It also runs the consumer directory, and decides where
-/// the dispatchers of consumer groups run.
+/// Handles commands, internal messages and timers for consumers. It also runs the consumer directory, and decides which
+/// event loop dispatches the messages of each consumer group.
 final class ConsumerHandler {
     private let context: ShardContext
     private let consumers: Consumers
@@ -12,7 +12,7 @@ final class ConsumerHandler {
     private let sharing: SharingHandler
     private let consumerLifecycle: ConsumerLifecycle
     private let groupMembers: GroupMemberHandler
-    /// The node's consumer directory; nil except on the first event loop.
+    /// The node's consumer directory. It lives on the first event loop, and is nil on all others.
     private var directory: ConsumerDirectory?
 
     init(
@@ -134,8 +134,7 @@ final class ConsumerHandler {
     func route(_ message: ConsumerMessage, _ turn: inout Turn) {
         switch message {
         case .inquiry(let key, let inquiry, _):
-            // First process the records that are waiting for this loop. The answer to the inquiry must take into
-            // account every record that this node has acknowledged.
+            // Process pending records first, so that the answer reflects every record that this node has acknowledged.
             context.deliverPending(&turn)
             directory?.inquired(key, inquiry, &turn)
             deliverDirectoryWrites(&turn)
@@ -161,13 +160,13 @@ final class ConsumerHandler {
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
             deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): consumerSender.returned(assignment, isCompleted: false, &turn)
-        // Nothing to do: the node that waits for one of these messages will time out.
+        // If one of these messages is lost, its recipient times out. There is nothing to do here.
         case .answer, .denied, .admitted, .returned: break
         }
     }
 
-    /// Delivers the records that the consumer directory has written. This must be done here, because an event loop is
-    /// not woken for records that it has written itself.
+    /// Delivers the records that the consumer directory has just written. Nothing else would trigger this, because an
+    /// event loop is not woken by its own writes.
     private func deliverDirectoryWrites(_ turn: inout Turn) {
         guard let writes = directory?.drainWrites(&turn) else { return }
         for (holder, sequence) in writes {
@@ -182,7 +181,7 @@ final class ConsumerHandler {
     /// Updates the consumers of a topic that was created or changed.
     func updateConsumers(of topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
         let name = context.topics[topic].name
-        // Messages can arrive before the record that creates their topic.
+        // A new topic may already have messages, because they can arrive before the topic's definition.
         let hasBacklog = isNew && !context.topics[topic].delivered.isEmpty
         if hasBacklog, name == .consumers { directory?.load(context.topics, &turn) }
         for consumer in consumers.reading(name) {
@@ -206,7 +205,7 @@ final class ConsumerHandler {
         }
     }
 
-    /// Handles a member that joined, left or changed, on any node.
+    /// Updates a consumer group after one of its members has joined, left or changed on any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = consumers.groups.apply(event, &turn) else { return }
         directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
@@ -216,7 +215,8 @@ final class ConsumerHandler {
         }
     }
 
-    /// Opens a group's dispatcher if the group's oldest member is on this loop. Otherwise, closes the dispatcher.
+    /// Starts or stops a group's dispatcher on this event loop. The dispatcher runs on the loop of the group's oldest
+    /// member.
     func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
         let (oldest, running) = (consumers.groups[key]?.oldestMember, consumers.dispatcher(of: key))
         guard let oldest, oldest.address.origin == context.location.origin, oldest.address.loop == context.location.loop
@@ -246,7 +246,7 @@ final class ConsumerHandler {
         }
     }
 
-    /// Closes a dispatcher if none of the users in its group has enough memory left for the dispatcher's cursors.
+    /// Closes a group's dispatcher if its cursors need more memory than any user in the group has left in their quota.
     private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         memoryLimiter.assignMemory(of: dispatcher)
         guard memoryLimiter.exceedsPositions(dispatcher) else {

@@ -194,8 +194,8 @@ final class ConsumerLifecycle {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         guard consumer.steps.count + wanted.count < ConsumerLimits.steps else { throw .rateLimited }
-        // First deliver the messages that this node has already accepted, so that the new subscriptions start after
-        // them.
+        // Deliver pending messages first, so that the new subscriptions do not receive messages that this node accepted
+        // earlier.
         context.deliverPending(&turn)
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in wanted {
@@ -225,8 +225,8 @@ final class ConsumerLifecycle {
         consumerSender.serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions. Called while the consumer is being opened, once the record that names its
-    /// new connection has been replicated.
+    /// Restores a consumer's subscriptions while it is being opened. Called once the consumer's assignment to its new
+    /// connection has been replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
@@ -288,8 +288,8 @@ final class ConsumerLifecycle {
         return true
     }
 
-    /// Asks the other nodes to forward the messages that match a filter. Does nothing if the filter is the name of a
-    /// topic that is stored on disk, because the messages of such a topic reach every node anyway.
+    /// Asks the other nodes to forward the messages that match a filter. Does nothing if the filter names a single
+    /// on-disk topic, because on-disk topics are replicated to every node anyway.
     func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ context.topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter),
@@ -347,8 +347,8 @@ final class ConsumerLifecycle {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the pending subscriptions of a consumer that is closing, because some clients subscribe and then
-    /// disconnect without waiting for the reply. Stops at the work limit for one iteration of the event loop.
+    /// Starts a closing consumer's pending subscriptions, up to the work limit of one event loop iteration. This is for
+    /// clients that subscribe and then disconnect without waiting for the reply.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = context.settings.namesPerTurn
         for step in consumer.steps where budget > 0 {
@@ -366,8 +366,8 @@ final class ConsumerLifecycle {
         }
         consumer.stage = .open
         reportRights(of: consumer, &turn)
-        // The consumer's record marks some of the restored deliveries as not yet sent. They are about to be sent, so
-        // schedule a save to update the record.
+        // Some restored deliveries are stored as "not yet sent" and are about to be sent. Schedule a save to update
+        // their stored state.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { saver.run(.reply(.opened(opened), client.request), consumer, &turn) }
         consumerSender.serve(consumer, &turn)

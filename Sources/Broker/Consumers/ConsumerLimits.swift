@@ -12,9 +12,10 @@ enum ConsumerLimits {
     /// The maximum number of topics that the subscriptions of a stored consumer can match. Empty topics do not count
     /// towards this limit.
     static let topics = 20_000
-    /// A filter with more levels than this is called *deep*. The *shape* of a filter says which levels are wildcards:
-    /// `a/+/c` and `x/+/z` have the same shape. Each different shape makes matching slower. Only the shapes of deep
-    /// filters need a limit, because all other filters together have fewer than 200 possible shapes.
+    /// Filters with up to this many levels are exempt from ``deepShapesPerUser``.
+    ///
+    /// Each distinct arrangement of wildcards makes matching slower (`a/+/c` and `x/+/z` share one arrangement). Short
+    /// filters need no limit, because they have fewer than 200 possible arrangements.
     static let shallowLevels = 6
     /// The maximum number of different wildcard patterns (*shapes*) among one user's filters on one event loop. Only
     /// filters with more than ``shallowLevels`` levels count.
@@ -25,8 +26,8 @@ enum ConsumerLimits {
     /// The maximum number of one user's groups that can match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
-    /// The maximum size of a group member's announcement, which contains the member's roles and its token's `topics`
-    /// claim.
+    /// The maximum size of the data that a group member announces to the cluster. It includes the member's roles and
+    /// its token's `topics` claim.
     static let announcementBytes = 16 << 10
     /// The maximum number of ``ConsumerStep``s that a consumer can queue for its subscribe and unsubscribe requests.
     static let steps = 50_000
@@ -34,31 +35,31 @@ enum ConsumerLimits {
     /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// The maximum number of subscriptions that the node checks when a client resumes a consumer with fewer rights than
-    /// the previous client had. If the consumer has more subscriptions, the client cannot resume it.
+    /// A client with fewer rights than its predecessor can resume a consumer only if the consumer has at most this many
+    /// subscriptions. The limit exists because the node must check each subscription against the new rights.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
-    /// A group can free its messages to save memory, and reload them from the log later. This is how many messages it
-    /// reloads at once. The number is small, because the group may have to free most of them again.
+    /// How many messages a group reloads from the log at once, after it has unloaded them to save memory. The number is
+    /// small, because the group may have to unload most of them again.
     static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// The initial value of ``Turn/groupBudget``: how many steps the groups may take for one input. When the budget is
-    /// used up, the groups pause and continue later.
+    /// How much work consumer groups may do while the shard handles one input, before they pause. This is the initial
+    /// value of ``Turn/groupBudget``.
     static let groupStepsPerTurn = 4_096
-    /// Limits the size of a consumer's record. Cursors are written last, and writing stops when the record reaches this
-    /// size. If a topic's cursor was left out, the resumed consumer reads that topic from its oldest message.
+    /// The size limit of a consumer's stored state. Cursors that do not fit are left out. When the consumer is resumed,
+    /// it reads those topics from their oldest message.
     static let progressBytes = 1 << 20
     /// How many of its most recent sessions a consumer remembers. ``ConsumerSubscription/skipsOwn`` skips the messages
     /// that these sessions published.
     static let sessions = 4
 
-    /// A consumer that moves to this node may need messages that have not been replicated here yet. This is how long it
-    /// waits for them. After this time, the missing messages are reported as lost.
+    /// How long a consumer that has moved to this node waits for messages that have not been replicated here yet. After
+    /// this time, the missing messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
     /// How often a resumed consumer checks for the missing messages during ``replicationWait``.
     static let replicationPoll: Duration = .milliseconds(50)

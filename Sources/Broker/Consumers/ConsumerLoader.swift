@@ -14,8 +14,8 @@ final class ConsumerLoader {
         self.saver = saver
     }
 
-    /// Whether the consumer's session may read a topic. A group's dispatcher has no session: it may read the topic if
-    /// at least one member may consume it.
+    /// Whether the consumer may read a topic. A consumer that dispatches for a group may read it if at least one group
+    /// member may consume it.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
         if let sessionIndex = context.session(of: consumer) {
             return authorizer.readRefusal(sessionIndex, topic) == nil
@@ -38,8 +38,8 @@ final class ConsumerLoader {
     }
 
     private func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
-        // Groups skip table rows, because they do not check who may read a row. Even a stream can contain rows, if
-        // another node created a table with the same name at the same time.
+        // Never give table rows to a group, because groups do not check per-row permissions. Rows can appear even in a
+        // stream, if two nodes concurrently created a stream and a table with the same name.
         if consumer.key.isGroup, item.record.message?.row != nil { return nil }
         guard let sessionIndex = context.session(of: consumer), let message = item.record.message else { return item }
         switch authorizer.visibility(of: item, message, sessionIndex) {
@@ -70,9 +70,8 @@ final class ConsumerLoader {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
-        // A publisher may have published the same message twice, and the consumer may have read the original while it
-        // was on another node. This node can recognize the duplicate only if it also has the original. So wait until
-        // the messages that the consumer has already read have been replicated to this node.
+        // Wait until this node has all messages that the consumer already read on other nodes. Without them, this node
+        // could not detect that a publisher has sent one of those messages again.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
@@ -87,8 +86,8 @@ final class ConsumerLoader {
         return true
     }
 
-    /// Starts to read a delivery's message from the log. A delivery lacks its message if it was restored from a saved
-    /// record, or if the message was unloaded to save memory. Returns false if the message no longer exists.
+    /// Starts to load the message for a pending delivery from the log. This is needed after the delivery was restored
+    /// from storage, or its message was unloaded to save memory. Returns false if the message no longer exists.
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)
