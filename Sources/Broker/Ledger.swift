@@ -7,8 +7,7 @@ import Model
 /// without the lock. Each loop has a *mailbox*: a queue that receives every record, whether a local loop or a peer
 /// wrote it. The records in a mailbox are ordered by local sequence number.
 package protocol Ledger: AnyObject {
-    /// This node's id and current epoch, together called its *origin*. Only this process assigns offsets in the
-    /// partitions that belong to this origin.
+    /// This node's id and current epoch. Only this process assigns offsets in the partitions with this id and epoch.
     var origin: Origin { get }
 
     /// The number of cluster members, alive or not, including this node.
@@ -17,57 +16,59 @@ package protocol Ledger: AnyObject {
     /// The oldest version of the wire format that a live member uses.
     var lowestWireVersion: UInt8 { get }
 
-    /// A topic gets a new generation number each time it is created. Returns the number that the topic had when it was
-    /// last deleted; 0 if it was never deleted.
+    /// Returns the generation number that a topic had when it was last deleted, or 0 if it was never deleted. A topic
+    /// gets a new generation number each time it is created.
     func deletedGeneration(of name: TopicName) -> UInt32
 
     /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
     /// same order.
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>]
 
-    /// Creates a topic. The creation goes through the node's sequencer, which orders all writes.
+    /// Creates a topic.
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
-    /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
+    /// Changes a topic's settings.
     ///
     /// - Parameters:
-    ///   - known: the topic definition that the caller used to check the client's permission. The change is refused if
-    ///     the topic's permissions have changed since that check. With nil, the change is unconditional.
-    ///   - isByOwnerOrAdmin: whether the topic's owner or an admin makes the change. If two users remove rights
-    ///     concurrently, a change by the owner or an admin wins.
+    ///   - known: the topic definition against which the caller checked the client's permission. If the topic's
+    ///     permissions have changed since then, the change is refused. Pass nil to skip this check.
+    ///   - isByOwnerOrAdmin: whether the user is the topic's owner or an admin. If two users revoke permissions
+    ///     concurrently, the owner or admin wins.
     func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
         isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal>
 
-    /// Deletes a topic. The deletion goes through the node's sequencer, which orders all writes.
+    /// Deletes a topic.
     ///
     /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
 
-    /// Replaces a topic with an empty one that has the same definition. Nobody can take the name in between.
+    /// Atomically replaces a topic with an empty one that has the same name and definition.
     ///
     /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
     func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal>
 
-    /// How far this node has received `origin`'s changes to the registry (topics, members and schedules): the position
-    /// of the last record received, or 0 if there is none.
+    /// Returns the position of the latest registry record received from the node `origin`, or 0 if there is none. The
+    /// registry holds topics, cluster members and schedules.
     func registryPosition(of origin: Origin) -> UInt64
 
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
-    /// The node's newest definition of a topic, which this loop may not have applied yet; nil for a missing topic.
+    /// Returns a topic's latest definition, or nil if the topic does not exist. It may be newer than this loop's own
+    /// copy.
     func definition(of name: TopicName) -> TopicDefinition?
 
     /// The local sequence number of the newest record.
     var lastSequence: UInt64 { get }
 
-    /// Whether any loop of this node has a long backlog of topic changes in its mailbox. A loop must apply all of these
-    /// changes before it handles its next request, so requests for further changes should wait.
+    /// Whether any event loop has a long backlog of topic changes to apply. A loop handles no requests until it has
+    /// applied them all, so callers should hold back further changes.
     var hasTopicChangeBacklog: Bool { get }
 
-    /// Reports how many wildcard subscriptions this loop has. A change to a topic may have to update all of them.
+    /// Tells the ledger how many wildcard subscriptions this loop has. The more there are, the more a topic change can
+    /// cost.
     func setWildcardCount(_ count: Int)
 
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
@@ -80,10 +81,10 @@ package protocol Ledger: AnyObject {
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.
     func drainMailbox() -> [Sequenced]
 
-    /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
+    /// Removes and returns up to `count` records from the front of this loop's mailbox.
     ///
-    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again
-    ///   without waiting for a wake-up: a new record wakes the loop only if the mailbox was empty.
+    /// - Returns: the records, and whether more are left. If `hasMore` is true, call this method again. Do not wait for
+    ///   a wake-up, because the loop is woken only when a record arrives in an empty mailbox.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
     /// In one atomic step, reads the latest offsets of the topics (`heads`) and removes the undelivered records from
@@ -123,7 +124,7 @@ extension Ledger {
         }
     }
 
-    /// The default for ledgers whose peers all run this build.
+    /// By default, all peers are assumed to run the same version as this node.
     package var lowestWireVersion: UInt8 { WireVersions.spoken.highest }
 
     /// The default for ledgers that do not remember deleted topics.
@@ -163,9 +164,10 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// If the new topic is a dead-letter topic, this is the topic that the failed messages come from; otherwise nil.
-    /// The creation fails if that source topic has been deleted in the meantime. The new topic's generation is at least
-    /// as high as the source topic's.
+    /// For a dead-letter topic, the topic that its failed messages come from. Nil for other topics.
+    ///
+    /// Creation fails if the source topic has been deleted. The new topic gets a generation number at least as high as
+    /// the source's.
     package let source: TopicDefinition?
 
     package init(
@@ -194,7 +196,7 @@ package struct TopicCreation: Sendable {
 /// The result of creating, changing or deleting a topic.
 package struct TopicWrite: Sendable {
     package let definition: TopicDefinition
-    /// The local sequence number of the write. The write is `stored` once the log has been synced up to this number.
+    /// The local sequence number of the write. The write is durable once the log has been synced up to this number.
     package let sequence: UInt64
 
     package init(definition: TopicDefinition, sequence: UInt64) {

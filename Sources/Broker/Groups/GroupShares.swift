@@ -1,13 +1,13 @@
 import Model
 
-/// Decides which partitions this node is responsible for when it dispatches messages to queue groups.
+/// Decides which partitions this node dispatches to queue groups.
 ///
-/// Each node writes to partitions of its own, and always dispatches their messages. When a node stops, its partitions
-/// have no dispatcher. A restart also leaves the old partitions without a dispatcher, because the restarted node writes
-/// to new ones. For groups with acknowledgements, one live node takes over each partition that was left behind.
+/// Each node writes to its own partitions and dispatches their messages. When the node stops, those partitions lose
+/// their dispatcher. A restart does not bring it back, because a restarted node uses new partitions. For groups with
+/// acknowledgements, one live node takes over each orphaned partition.
 ///
-/// The nodes agree on who takes over only if they agree on which nodes are alive. So they wait until no node has
-/// started or stopped for ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, the wait ends after
+/// Each node computes the takeover from its own list of live nodes, so the lists must agree. The nodes therefore wait
+/// until no node has started or stopped for ``ShardSettings/takeoverDelay``. They wait at most
 /// ``ShardSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
@@ -16,18 +16,18 @@ package struct GroupShares {
     private let firstDelay: Duration
     /// The id and current epoch of each live peer.
     private var living: Set<Origin> = []
-    /// The nodes (as id and epoch) that counted as alive when partitions were last assigned; nil before the first
+    /// The nodes (id and epoch) that were considered alive when partitions were last assigned. Nil until the first
     /// assignment.
     package private(set) var assignedAmong: Set<Origin>?
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The peers that have appeared or reappeared since partitions were last assigned. While such a peer is alive, it
-    /// dispatches its own messages, so this node skips them. If the peer disappears again and this node takes over its
-    /// partitions, this node must go back and read the skipped messages.
+    /// The peers that have come online since partitions were last assigned. This node skips their messages, because
+    /// live peers dispatch their own. If it later takes over from one of these peers, it must go back and read what it
+    /// skipped.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The latest time for the next assignment. Changes in the cluster cannot postpone the assignment beyond this time.
+    /// The deadline for the next assignment of partitions. It applies even if nodes keep starting and stopping.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -46,8 +46,7 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // The last assignment may be out of date. If the node that wrote the partition has come back since then (it is
-        // in `living`), it dispatches its own messages.
+        // A live peer dispatches its own partitions, even if the last assignment gave them to this node.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -68,11 +67,10 @@ package struct GroupShares {
     /// Whether a node is alive, or disappeared so recently that its partitions have not been reassigned yet.
     package func hasSeenLately(_ run: Origin) -> Bool { living.contains(run) || wentAt[run] != nil }
 
-    /// Updates the set of live peers. `runs` contains the id and current epoch of each.
+    /// Replaces the set of live peers with `runs`, and schedules a reassignment of the partitions.
     ///
-    /// - Parameter ignoringIfUnchanged: if true, an assignment is scheduled only if the set has changed. Pass true if
-    ///   it is possible that no node has started or stopped, for example after a change in reachability.
-    /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
+    /// - Parameter ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
+    /// - Returns: when to call ``reassign(at:)``, or nil if the reassignment is skipped.
     package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
         -> MonotonicTime?
     {
@@ -100,8 +98,8 @@ package struct GroupShares {
         return before != assignedAmong || !returned.isEmpty ? returned : nil
     }
 
-    /// Returns the nodes that disappeared less than `delay` ago. For now, they still count as alive and keep their
-    /// partitions. Also schedules the next assignment for the moment when the first of them has been gone for `delay`.
+    /// Returns the nodes that disappeared less than `delay` ago. They keep their partitions until `delay` has passed.
+    /// Also schedules a reassignment for when the first of these grace periods ends.
     private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -24,7 +24,7 @@ package struct GroupSummary: Sendable {
         }
     }
 
-    /// The group's backlog: the number of messages that are not yet acknowledged or abandoned. The result is capped at
-    /// the number of messages in the topic. Returns nil for a group without acknowledgements.
+    /// The group's backlog: how many messages are still waiting for an acknowledgement. It never exceeds the number of
+    /// messages in the topic. Nil if the group does not use acknowledgements.
     package func waiting(in statistics: TopicStatistics) -> UInt64? { unsettled.map { min($0, statistics.messages) } }
 }

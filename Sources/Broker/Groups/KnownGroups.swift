@@ -45,7 +45,7 @@ struct KnownGroups {
     /// configured limit, because during a network partition each side can create groups up to that limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
 
-    /// Why a user may not create another group in a topic; nil if the user may.
+    /// Checks the limits on creating a group in a topic. Returns a refusal if the user has reached one.
     func refusal(
         of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, within settings: ShardSettings
     ) -> Refusal? {

@@ -1,16 +1,16 @@
 import Model
 
-/// Ranges of offsets for each partition. Queue groups use them to track messages that were acknowledged or abandoned
-/// out of order.
+/// A set of offsets for each partition, stored as ranges. Queue groups use it to track messages that were acknowledged
+/// or abandoned out of order.
 package struct OffsetRanges: Equatable {
     /// The offsets of each partition. A partition without offsets has no entry.
     private var sets: [Partition: RangeSet<UInt64>] = [:]
 
     package init() {}
 
-    /// The first byte of the compact text.
+    /// The first byte of the encoding in `compactText`.
     private static let formatVersion: UInt8 = 1
-    /// The maximum number of ranges in the compact text.
+    /// The maximum number of ranges that `compactText` can hold.
     private static let textLimit = 4_096
 
     package var isEmpty: Bool { sets.isEmpty }
@@ -117,7 +117,7 @@ extension OffsetRanges {
         return base64URLEncode(writer.bytes)
     }
 
-    /// Decodes and fully validates the compact text.
+    /// Decodes and validates a string produced by `compactText`.
     package init(compactText: String) throws(FormatError) {
         guard let bytes = base64URLDecode(compactText.utf8) else { throw .invalid("ranges text") }
         var reader = ByteReader(bytes)

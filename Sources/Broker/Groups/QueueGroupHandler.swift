@@ -20,7 +20,7 @@ final class QueueGroupHandler {
     /// Whether no group has a dispatcher on this loop.
     var isEmpty: Bool { groups.isEmpty }
 
-    /// The number of stored groups that this loop knows.
+    /// The number of groups from `$groups` that this event loop has in memory.
     var knownCount: Int { groups.knownCount }
 
     /// Does the scheduled work of the queue groups.
@@ -95,7 +95,8 @@ final class QueueGroupHandler {
         groups.peersChanged(context.peers.runs, ignoringIfUnchanged: ignoringIfUnchanged, &turn)
     }
 
-    /// Writes a group's record if a joining member needs one. Returns the refusal if the write fails.
+    /// Stores a group's record in `$groups`, if that is needed before a member can join. Returns a refusal if the write
+    /// fails.
     func writeRecord(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Refusal?
     {
@@ -129,7 +130,7 @@ final class QueueGroupHandler {
         groups.summaries(of: topic, limit: limit, context.topics, at: time)
     }
 
-    /// Starts to read the progress of groups from `$groups`.
+    /// Starts loading the saved progress of all groups from `$groups`.
     func loadProgress(_ turn: inout Turn) { groups.loadProgress(&context.topics, &turn) }
 
     /// Handles a group member that joined, left or changed, on any node.
@@ -158,12 +159,12 @@ final class QueueGroupHandler {
         groups.acknowledged(id, by: session, &context.topics, &turn)
     }
 
-    /// Handles a message that could not be delivered to the chosen member.
+    /// Handles a failed delivery to a group member.
     func declined(_ id: DeliveryID, by session: String, _ turn: inout Turn) {
         groups.declined(id, by: session, &context.topics, &turn)
     }
 
-    /// Handles a message that its member did not acknowledge in time.
+    /// Handles a message whose acknowledgement has timed out.
     func ackTimeoutExpired(_ number: UInt64, _ turn: inout Turn) {
         groups.ackTimeoutExpired(number, &context.topics, &turn)
     }
@@ -181,7 +182,7 @@ final class QueueGroupHandler {
         groups.recordsPage(result, &context.topics, &turn)
     }
 
-    /// What is known about a group with acknowledgements.
+    /// Looks up the stored state of a group that uses acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { groups.group(key, generation: generation) }
 
     /// Removes expired groups to make room for others, at most once a second.

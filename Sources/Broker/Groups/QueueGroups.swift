@@ -23,7 +23,7 @@ package struct QueueGroups {
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
-    /// The groups that the next round (see `dueAt`) must serve, by dispatching their messages or reading from the log.
+    /// The groups that have messages to dispatch or a log read to retry. They are processed at `dueAt`.
     private var groupsWithWork: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
@@ -48,7 +48,7 @@ package struct QueueGroups {
         reader = GroupRecordReader(settings: settings)
     }
 
-    /// Whether there are no groups, so that the caller can skip offering messages to them.
+    /// Whether there are no groups. If so, the caller does not need to pass messages in.
     package var isEmpty: Bool { keysOfTopics.isEmpty }
 
     /// The number of known groups with acknowledgements.
@@ -71,7 +71,7 @@ package struct QueueGroups {
         }
     }
 
-    /// Starts to read the progress of groups from `$groups`.
+    /// Starts loading the saved progress of all groups from `$groups`.
     package mutating func loadProgress(_ topics: inout Topics, _ turn: inout Turn) {
         wake(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)
         if topics.index(of: GroupRecord.topic) == nil { return recordsAreRead(&topics, &turn) }
@@ -84,7 +84,7 @@ package struct QueueGroups {
     package mutating func memberChanged(_ event: PresenceEvent, _ topics: inout Topics, _ turn: inout Turn) {
         let announcement = event.what == .left ? nil : GroupMemberAnnouncement(event)
         if let announcement, members.group(of: event.key) == announcement.key {
-            // Messages that are already in flight keep their old timeout.
+            // A new timeout applies only to later deliveries, not to messages already in flight.
             let (key, session) = (announcement.key, announcement.address.session)
             members.setAckTimeout(announcement.ackTimeout, of: session, in: key)
             dispatchers[key]?.setAckTimeout(announcement.ackTimeout, of: session)
@@ -102,7 +102,8 @@ package struct QueueGroups {
         } else {
             dispatchers[key]!.addMember(member)
         }
-        // A group with members must not expire, so check soon whether its record must be written again.
+        // A group expires unless its record is rewritten regularly. Now that the group has a member, check soon whether
+        // a rewrite is due.
         if key.acknowledges { wake(at: turn.now.monotonic + settings.groupRetry, &turn) }
         dispatch(key, &topics, &turn)
     }
@@ -180,8 +181,8 @@ package struct QueueGroups {
         dispatchers[key]!.readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
-        // Skip table rows, because a group does not check who may read a row. A row could otherwise leak to a member or
-        // to the dead-letter topic.
+        // Skip table rows. Groups do not enforce per-row read permissions, so a row could leak to a member or to the
+        // dead-letter topic.
         guard message.row == nil, !item.isLost, !item.isSilent || item.isEarlierCopy,
             !dispatchers[key]!.skipped.contains(message.offset, of: partition),
             !key.acknowledges || !records.isSettled(message.offset, of: partition, key)
@@ -252,8 +253,7 @@ package struct QueueGroups {
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
-        // Stop dispatching while too many dead letters are waiting to be written. Otherwise, their number could keep
-        // growing.
+        // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
         guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
@@ -297,8 +297,8 @@ package struct QueueGroups {
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, the client sends
-    /// none. Instead, the member's event loop acknowledges the message when it delivers it.
+    /// Handles a member's acknowledgement of a message. In a group without acknowledgements, the server generates one
+    /// itself when it delivers the message.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
         guard let (key, work) = revoke(id, from: session, &turn) else { return }
@@ -339,7 +339,7 @@ package struct QueueGroups {
         turn.cancel(.flight(number), at: flight.deadline)
     }
 
-    /// Handles a message that its member did not acknowledge in time.
+    /// Handles a message whose acknowledgement has timed out.
     package mutating func ackTimeoutExpired(_ number: UInt64, _ topics: inout Topics, _ turn: inout Turn) {
         guard let key = groupsOfDeliveries[number], let address = dispatchers[key]?.inFlight[number]?.address,
             let flight = dispatchers[key]!.revoke(number, from: address.session)
@@ -369,7 +369,7 @@ package struct QueueGroups {
         if work.attempts < settings.groupAttempts {
             dispatchers[key]!.putBack(work)
         } else {
-            // The message does not count as done until its dead letter is written.
+            // The group's progress cannot move past this message until it has been written to the dead-letter topic.
             deadLetters.append((key, work))
             wake(at: turn.now.monotonic, &turn)
         }
@@ -424,8 +424,8 @@ package struct QueueGroups {
         if next < .distantFuture { wake(at: max(next, turn.now.monotonic + .milliseconds(20)), &turn) }
     }
 
-    /// Removes and returns the messages that become dead letters. If one cannot be written, the caller puts it back
-    /// with ``keepDeadLetter(_:of:)``.
+    /// Removes and returns the dead letters that are waiting to be written. If a write fails, the caller must put the
+    /// dead letter back with ``keepDeadLetter(_:of:)``.
     mutating func drainDeadLetters() -> [(key: GroupKey, work: GroupDispatcher.Work)] {
         defer { deadLetters = [] }
         return deadLetters
@@ -459,10 +459,9 @@ package struct QueueGroups {
 
     // MARK: Nodes that join and leave
 
-    /// Updates the set of live peers. `runs` contains the id and current epoch of each.
+    /// Replaces the set of live peers with `runs`, and schedules a reassignment of the partitions.
     ///
-    /// - Parameter ignoringIfUnchanged: if true, partitions are reassigned only if the set has changed. Pass true if it
-    ///   is possible that no node has started or stopped, for example after a change in reachability.
+    /// - Parameter ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
             wake(at: time, &turn)
@@ -472,7 +471,7 @@ package struct QueueGroups {
     /// Whether this node has decided, at least once since startup, which partitions it dispatches.
     package var hasAssignedPartitions: Bool { shares.assignedAmong != nil }
 
-    /// Updates the set of nodes that are alive, but that this node cannot reach.
+    /// Updates the set of live nodes that this node cannot reach.
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
@@ -481,12 +480,11 @@ package struct QueueGroups {
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// Reassigns partitions if an assignment is due. The reassignment works in both directions: this node takes over
-    /// partitions from nodes that have stopped or restarted, and gives up partitions that now belong to another node.
-    /// Also resends lost acknowledgements.
+    /// Reassigns partitions if that is due, and resends lost acknowledgements. This node may take over partitions from
+    /// stopped nodes, and may hand other partitions over to peers.
     ///
-    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. The caller must make this
-    ///   loop's group members forget their unacknowledged messages from nodes that are not in this set.
+    /// - Returns: the nodes that are now considered alive, or nil if the assignment is unchanged. All other nodes are
+    ///   dead, and the caller must stop tracking the unacknowledged deliveries that came from them.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {
@@ -523,8 +521,7 @@ package struct QueueGroups {
         return found
     }
 
-    /// Moves the group's read position back to its recorded progress in the given partitions, for example because this
-    /// node has just taken them over.
+    /// Rewinds the group to its saved progress in the given partitions, for example after a takeover.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
         var offsets = dispatchers[key]!.readThrough.offsets
@@ -540,8 +537,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles a page that was read from `$groups` during startup. New records do not wait for this read to finish:
-    /// they are merged as soon as they arrive.
+    /// Handles a page of stored records that was read from `$groups` during startup. Records that are published in the
+    /// meantime are merged immediately, without waiting for this read.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -564,9 +561,10 @@ package struct QueueGroups {
         for key in records.keys { start(key, &topics, &turn) }
     }
 
-    /// Merges a group's record that a node has written to `$groups`.
+    /// Merges a record from `$groups` into the state of its group.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        // Every record pushes older ones towards the retention limit, even if its own topic was deleted.
+        // Count every record, even one for a deleted topic. `$groups` keeps a limited number of records, so each new
+        // one brings the older ones closer to eviction.
         if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
@@ -609,8 +607,7 @@ package struct QueueGroups {
         guard dispatchers[key] == nil, key.loop(of: location.loops) == location.loop, let record = records[key],
             topics[key.topic]?.definition.generation == record.generation
         else { return }
-        // Start from the group's recorded progress. From there, the group reads this node's partitions from the log,
-        // and skips the partitions that other nodes dispatch.
+        // Resume from the group's saved progress.
         var readThrough = record.start
         for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
@@ -623,9 +620,10 @@ package struct QueueGroups {
         continueReading(key, &topics, &turn)
     }
 
-    /// Returns the records to write now. If the caller cannot write them, it must call ``recordsNotWritten(_:)``.
+    /// Returns the progress records that are due to be written. If the write fails, the caller must call
+    /// ``recordsNotWritten(_:)``.
     ///
-    /// Also continues to read `$groups` if a read has failed.
+    /// Also retries a failed read of `$groups`.
     mutating func recordsToWrite(_ topics: inout Topics, _ turn: inout Turn) -> [GroupRecord] {
         let now = turn.now.monotonic
         if records.startScheduledRenewals(at: now), !dispatchers.isEmpty, let next = records.scheduleRenewals(at: now) {
@@ -641,8 +639,8 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the progress records that must be written before ``takeOver(_:_:)`` runs. That method can also hand
-    /// partitions over to other nodes, and this node then forgets its unsaved progress in those partitions.
+    /// Returns the progress records to write before calling ``takeOver(_:_:)``. That call may hand partitions over to
+    /// other nodes, which discards any unsaved progress in those partitions.
     mutating func recordsToWriteBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }
@@ -665,7 +663,7 @@ package struct QueueGroups {
         }
     }
 
-    /// Schedules another attempt to write all records, because the disk accepts no writes at the moment.
+    /// Schedules a retry after progress records could not be written to disk.
     package mutating func recordsNotWritten(_ turn: inout Turn) {
         for key in dispatchers.keys where key.acknowledges { noteProgress(of: key, &turn) }
     }
@@ -691,11 +689,11 @@ package struct QueueGroups {
         return records.needsRenewal(group, at: turn.now.wall, topics) ? group.record : nil
     }
 
-    /// What is known about a group with acknowledgements.
+    /// Looks up the stored state of a group that uses acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { records.group(key, generation: generation) }
 
-    /// Why a user may not create a group that uses acknowledgements. Returns nil if the user may create it, or if the
-    /// group already exists.
+    /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
+    /// never refused.
     package func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
         records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin)
     }

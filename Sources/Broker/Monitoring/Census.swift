@@ -1,6 +1,6 @@
 import Model
 
-/// The clients of one node and the topics that they follow.
+/// The number of clients on one node, and the number of subscribers to each topic there.
 package struct NodeCensus: Sendable {
     package let origin: Origin
     package let version: String
@@ -9,8 +9,8 @@ package struct NodeCensus: Sendable {
     fileprivate var knownUsers = KnownUsers()
     fileprivate var answeredLoops = 0
 
-    /// The number of users on the node. If an event loop has more than ``UserList/limit`` users, the number can be too
-    /// high: a user who is connected to several loops may then be counted more than once.
+    /// The number of users on the node. It can be an overestimate: if an event loop has more than ``UserList/limit``
+    /// users, a user with connections on several loops may be counted more than once.
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 
@@ -21,8 +21,8 @@ package struct CensusReport: Sendable {
     var version = Version.text
     /// The number of event loops on the node.
     let loops: Int
-    /// The number of clients on the event loop. It is set only in the last part of the answer, so nil means that more
-    /// parts follow.
+    /// The number of clients on the event loop. Only the last report of an answer sets it; nil means that more reports
+    /// follow.
     var clients: UInt64?
     var subscribers: [TopicName: UInt64] = [:]
 
@@ -74,7 +74,7 @@ struct Censuses {
         var nodes: [NodeID: NodeCensus] = [:]
     }
 
-    /// Returns the number of a new census; nil if too many are running.
+    /// Starts a census and returns its id, or nil if too many are already running.
     mutating func start(
         asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) -> UInt64? {

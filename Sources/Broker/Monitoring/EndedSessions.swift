@@ -12,7 +12,7 @@ package struct SessionEnd: Equatable, Sendable {
     }
 }
 
-/// The sessions that ended most recently. They explain to operators why a user is not connected.
+/// The most recently ended sessions. They are kept so that operators can see why a user is not connected.
 struct EndedSessions {
     /// The maximum number of sessions that a loop remembers.
     static let limit = 1_000
@@ -35,7 +35,7 @@ struct EndedSessions {
         oldest = (oldest + 1) % Self.limit
     }
 
-    /// The last of the user's sessions to end.
+    /// Returns the user's most recently ended session.
     func last(of user: String) -> Entry? { newestFirst.first { $0.user == user } }
 
     /// The most recently ended sessions that were subscribed to the topic, newest first.

@@ -1,13 +1,13 @@
 import Model
 
-/// The users who are connected to one event loop. Every loop sends its list to the other nodes. If the loop's node
-/// fails, the other nodes can still report who was connected to it.
+/// The users who are connected to one event loop. Each loop sends this list to its peers, so that they can still report
+/// who was connected if the node fails.
 package struct UserList: Equatable, Sendable {
     /// The id and epoch of the loop's node.
     package let origin: Origin
     package let loop: Int
     package let names: [String]
-    /// The number of users. It is higher than the number of names if the list is incomplete.
+    /// The total number of users. It exceeds `names.count` if the list was truncated.
     package let count: Int
 
     package init(origin: Origin, loop: Int, names: [String], count: Int) {
@@ -36,14 +36,14 @@ struct KnownUsers {
 
     mutating func note(_ list: UserList) {
         let loop = Loop(node: list.origin.node, loop: list.loop)
-        // A report from a restarted node replaces everything that its previous process reported.
+        // If the node has restarted, discard the lists from before the restart.
         for (other, old) in lists where other.node == loop.node && old.origin != list.origin { lists[other] = nil }
         guard lists[loop] != nil || lists.count < Self.limit else { return }
         lists[loop] = list
     }
 
-    /// Returns the peers that still need `version` of this loop's user list, in the order of their node ids. The caller
-    /// must send them the list, because this method records it as sent.
+    /// Returns the peers that have not been sent `version` of this loop's user list, sorted by node id. Also marks them
+    /// as up to date, so the caller must then send them the list.
     ///
     /// - Parameter runs: the node id and current epoch of each peer.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
@@ -63,7 +63,7 @@ struct KnownUsers {
         return found.isEmpty || found.contains { $0.count > $0.names.count } ? nil : false
     }
 
-    /// Up to `limit` of a node's users, sorted, and the total count.
+    /// Returns up to `limit` sorted user names for a node, and the node's total number of users.
     func users(of node: NodeID, upTo limit: Int) -> (names: [String], count: Int) {
         let found = lists.values.filter { $0.origin.node == node }
         let names = Set(found.flatMap(\.names))

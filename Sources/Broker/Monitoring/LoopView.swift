@@ -1,12 +1,12 @@
 import Model
 
-/// A read-only view of an event loop's state. It explains to operators why a client does or does not get a message.
+/// A read-only view of an event loop's state, used to explain to operators why a client does or does not get a message.
 ///
-/// To limit the cost, it checks only a few subscribers of a topic and counts the rest. A user's sessions are looked up
-/// by name, so they are found even among thousands of subscribers.
+/// To limit the cost, the view examines only a few subscribers of a topic and just counts the rest. A trace of one user
+/// is not affected, because that user's sessions are looked up by name.
 ///
-/// Do not store a view. It shares copy-on-write storage with the loop's state, so changing that state while the view
-/// exists would copy it.
+/// Do not store a view. It shares copy-on-write storage with the loop, so the loop's next change would copy that
+/// storage.
 package struct LoopView {
     /// How many subscribers of a message are reported individually.
     static let subscriberLimit = 20
@@ -65,12 +65,13 @@ package struct LoopView {
         return events
     }
 
-    /// Reports the end of a session. The event names the topic only if the session had subscribed to it.
+    /// Returns a trace event for a session that has ended. The event includes the topic only if the session was
+    /// subscribed to it.
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // The stored list of filters may be truncated. In that case, the session may have been subscribed even though
-        // no filter in the list matches.
+        // If the stored list of filters may have been truncated, a missing match does not prove that the session was
+        // not subscribed.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"
@@ -79,8 +80,8 @@ package struct LoopView {
             entry.end.reason + (isKnown ? words : ""))
     }
 
-    /// Reports whether the sessions of a user receive a topic's messages, and if not, why. If `user` is nil, reports
-    /// this for some of the topic's subscribers.
+    /// Explains, for each of a user's sessions, whether it receives a topic's messages and why. If `user` is nil,
+    /// covers a sample of the topic's subscribers instead.
     func explain(_ name: TopicName, to user: String?, at now: Now) -> [TraceEvent] {
         let storage = user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? subscribers(of: name)
         var events = storage.prefix(Self.subscriberLimit).map { sessionIndex in
@@ -102,8 +103,8 @@ package struct LoopView {
         return [event]
     }
 
-    /// Returns a sample of a topic's subscribers. It includes sessions that have a matching wildcard but get no
-    /// messages, for example because they lack read permission.
+    /// Returns a sample of a topic's subscribers. The sample can include wildcard subscribers that receive nothing from
+    /// the topic, for example because they lack read permission.
     func subscribers(of name: TopicName) -> [SessionIndex] {
         guard let topic = topics.index(of: name) else { return [] }
         var found = topics[topic].followers(upTo: Self.subscriberLimit)
@@ -170,7 +171,7 @@ package struct LoopView {
             for: near + filters.filter { !$0.isNear(name) }, of: sessions[sessionIndex].subscriptions.count)
     }
 
-    /// Names at most three filters, and says how many more there are.
+    /// Formats up to three filters as text, followed by "and N more" if there are others.
     private static func words(for filters: [TopicFilter], of count: Int) -> String {
         guard !filters.isEmpty else { return "nothing" }
         let shown = filters.prefix(3)
@@ -178,7 +179,7 @@ package struct LoopView {
         return shown.map { "\"\($0)\"" }.joined(separator: ", ") + more
     }
 
-    /// What happens to a message for one session.
+    /// Returns whether a message is delivered to a session, and the reason.
     func outcome(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex
     ) -> (TraceEvent.Outcome, String) {
@@ -204,8 +205,8 @@ package struct LoopView {
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
-    /// Whether a session's consumer gets a topic's messages directly, with a delay, or through a consumer group.
-    /// Returns nil if the consumer has not subscribed to the topic.
+    /// Explains how a session's consumer receives a topic's messages: immediately, after a delay, or through a consumer
+    /// group. Returns nil if the consumer is not subscribed to the topic.
     private func consumerStanding(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String)? {
         guard let consumer = consumers[sessions[sessionIndex].connection] else { return nil }
         guard !consumer.subscriptions.matching(name).isEmpty else {
@@ -219,8 +220,8 @@ package struct LoopView {
         return isBehind ? (.queued, "it is still catching up on earlier messages") : (.sent, "")
     }
 
-    /// Whether a topic is stored on disk. Only the messages of such topics must reach every node. A memory topic is
-    /// forwarded only to nodes with subscribers.
+    /// Whether a topic is stored on disk. Messages of disk topics are replicated to every node, while messages of
+    /// memory topics go only to nodes with subscribers.
     func isOnDisk(_ topic: TopicName) -> Bool { topics[topic]?.definition.durability == .disk }
 
     /// Whether a principal may read every message of a stream.
@@ -243,8 +244,8 @@ extension ShardLocation {
         return event
     }
 
-    /// Describes a session for operators. A connection can have a main session and additional sessions (branches). For
-    /// a branch, the description uses the connection id of the main session.
+    /// Describes a session for operators. If the session is an additional one on its connection, the description uses
+    /// the connection id of the main session.
     func client(_ session: Session) -> TraceEvent.Client {
         let location = TraceEvent.Client.Location(
             loop: loop, connection: session.root ?? session.connection, dialect: session.dialect)

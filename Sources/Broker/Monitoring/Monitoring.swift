@@ -9,7 +9,7 @@ package struct Monitoring {
     private var censuses = Censuses()
     /// The traces of the operators who are connected to this loop.
     package var traces: Traces
-    /// The traces that this loop reports events to. They may have been started on any node.
+    /// The traces that this loop sends events to, including those started on other nodes.
     var watches: TraceWatches
 
     package init(location: ShardLocation) {
@@ -20,8 +20,8 @@ package struct Monitoring {
     /// Whether any trace needs events from this loop.
     var isTracing: Bool { !watches.isEmpty }
 
-    /// Stops sending metrics and traces to a connection that is closing. If traces are waiting for this client to
-    /// confirm that it has read a message, that wait ends too.
+    /// Stops sending metrics and traces to a connection that is closing. Also ends any pending checks of whether this
+    /// client has read its messages.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         figures.remove(connection)
         traces.closed(connection, &turn)
@@ -54,7 +54,7 @@ package struct Monitoring {
         let followers = figures.reported(&turn)
         guard case .success(let report) = result else { return }
         for connection in followers {
-            // Stale metrics are useless, so a congested connection skips this report.
+            // Skip congested connections, because the metrics would be stale by the time they arrived.
             guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else {
                 continue
             }
@@ -64,7 +64,7 @@ package struct Monitoring {
 
     // MARK: Censuses
 
-    /// Returns the number of a new census; nil if too many are running.
+    /// Starts a count of the cluster's clients and returns its id, or nil if too many are already running.
     mutating func startCensus(
         asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) -> UInt64? {

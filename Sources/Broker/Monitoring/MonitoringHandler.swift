@@ -1,16 +1,16 @@
 import Model
 
-/// Provides a read-only view of the state of several parts, for traces.
+/// Gives traces a read-only view of the event loop's state.
 protocol LoopViewSource: AnyObject { var view: LoopView { get } }
 
-/// Serves operators: status reports, counts of the cluster's clients, and traces.
+/// Handles requests from operators: status reports, counts of the cluster's clients, and traces.
 ///
-/// A client can request the status once or subscribe to it. Each loop collects the status once per second, however many
-/// subscribers the loop has.
+/// A client can request the status once or subscribe to it. Each event loop collects the status once per second and
+/// sends the same report to all of its subscribers.
 final class MonitoringHandler {
     private let context: ShardContext
     private var monitoring: Monitoring
-    /// Set once, after all parts exist.
+    /// Set once, after all components of the shard have been created.
     unowned var viewSource: (any LoopViewSource)!
 
     init(context: ShardContext) {
@@ -71,8 +71,8 @@ final class MonitoringHandler {
         monitoring.traces.start(command, connection, reference, &turn)
     }
 
-    /// The `trace` methods of the hot path are never inlined. Otherwise, the view would enlarge the stack frames of
-    /// publishing and live delivery.
+    /// The `trace` methods that the hot path calls are never inlined. Inlining would add a large `LoopView` to the
+    /// stack frames of the publish and delivery code.
     @inline(never) func trace(_ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn) {
         monitoring.watches.trace(batch, results, view, &turn)
     }
@@ -150,10 +150,11 @@ final class MonitoringHandler {
     /// Handles the timeout of a census (a count of the cluster's clients).
     func censusIsDue(_ number: UInt64, _ turn: inout Turn) { monitoring.censusIsDue(number, &context.sessions, &turn) }
 
-    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator.
+    /// Renews each trace on the other event loops, so that they keep sending events. Also tells the operator about
+    /// messages that have not reached every node.
     func renewTraces(_ turn: inout Turn) { monitoring.traces.renew(&turn) }
 
-    /// Handles a report about a trace from an event loop of any node.
+    /// Handles trace events sent by an event loop on this or another node.
     func collectTrace(_ report: TraceReport, _ turn: inout Turn) { monitoring.traces.collect(report, view, &turn) }
 
     /// Called when the client can receive more events.
@@ -189,7 +190,8 @@ final class MonitoringHandler {
         monitoring.watches.outputMeasured(connection, state, &turn)
     }
 
-    /// Reports the messages and gaps that a session receives while it catches up from the log.
+    /// Traces the messages that a session reads from the log while catching up, and any ranges of messages that it has
+    /// missed.
     func trace(
         _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
         _ topic: TopicIndex, _ turn: inout Turn

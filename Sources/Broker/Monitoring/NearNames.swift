@@ -1,11 +1,10 @@
 import Model
 
 extension TopicFilter {
-    /// Whether this filter looks like a failed attempt to match the topic `name`.
+    /// Whether this filter was probably meant to match the topic `name`, but does not.
     ///
-    /// - Without wildcards: true if the filter looks like a misspelling of the name.
-    /// - With wildcards: true if the levels before the first wildcard match the name but the whole filter does not. An
-    ///   example is the filter `a/+` and the name `a/b/c`.
+    /// - Without wildcards: the filter looks like a misspelling of the name.
+    /// - With wildcards: the filter matches the name up to the first wildcard, as `a/+` does for `a/b/c`.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)
@@ -35,7 +34,7 @@ extension TopicNames {
     /// At most 3 existing names that are similar to `name`.
     func near(_ name: TopicName) -> [TopicName] {
         var (found, seen): ([TopicName], Int) = ([], 0)
-        // Most typing errors do not change the first letter.
+        // Start the search at the names with the same first letter, because typos rarely affect it.
         let start = String(name.text.prefix(1))
         forEach(from: start.isEmpty ? "" : start) { other in
             if TopicName.areNear(other.text, name.text) { found.append(other) }

@@ -2,10 +2,11 @@ import Model
 
 /// What a node knows about a connection's output.
 package struct OutputState: Equatable, Sendable {
-    /// The number of bytes that are still queued on this node, or that the client's machine has not yet acknowledged.
+    /// The number of bytes that the client has not received yet: those queued on this node, and those that TCP has sent
+    /// but are not yet acknowledged.
     package let waitingBytes: UInt64
-    /// When the client last sent data; nil if unknown. A client that cannot answer pings, as with server-sent events,
-    /// may never send data. For such a client, this is the time of the last TCP ack.
+    /// When the client last sent data, or nil if unknown. Some clients, such as those using server-sent events, never
+    /// send data. For them, this is the time of the last TCP ACK.
     package let heardAt: WallTime?
     /// Whether the client answers pings.
     package let answersPings: Bool
@@ -20,7 +21,8 @@ package struct OutputState: Equatable, Sendable {
 /// A successful write proves little: a hung client still accepts bytes until the socket buffers are full. So the node
 /// sends a ping after the message. Clients read frames in order, so the pong proves that the message was read.
 struct ReceiptChecks {
-    /// The maximum number of events awaiting confirmation from clients. Further events are reported without a check.
+    /// The maximum number of trace events that can wait for a client's pong. Beyond this limit, events are reported
+    /// without checking that the client has read the message.
     static let limit = 1_000
     /// How long a client has to answer before it is reported as not reading.
     static let timeout: Duration = .seconds(1)
@@ -40,7 +42,7 @@ struct ReceiptChecks {
         var checks: [Check] = []
         /// The ping that the client has not answered yet. Its pong will confirm the first `count` entries of `checks`.
         var ping: (number: UInt64, count: Int)?
-        /// The client's deadline to answer. If the client misses it, the node measures the client's queued output.
+        /// The deadline for the pong. After it, the node checks how much output is queued for the client.
         var due: MonotonicTime
     }
 
@@ -63,8 +65,7 @@ struct ReceiptChecks {
         clients[connection]?.ping = (number, count)
     }
 
-    /// The earliest deadline for a client to answer its ping. If the client misses it, the node measures the client's
-    /// queued output.
+    /// The earliest deadline for a pong from any client.
     var nextDue: MonotonicTime { clients.values.map(\.due).min() ?? .distantFuture }
 
     /// Returns the connections whose clients have not answered in time.
@@ -85,8 +86,8 @@ struct ReceiptChecks {
         return passed
     }
 
-    /// Marks a client's overdue checks as late, and returns those that were not marked before. They stay pending, so a
-    /// late pong can still confirm them.
+    /// Returns a client's checks that have just become overdue, and marks them as late. They stay pending, because the
+    /// pong may still arrive.
     mutating func markLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {

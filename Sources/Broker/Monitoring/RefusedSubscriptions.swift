@@ -9,7 +9,7 @@ package struct RefusedSubscription: Equatable, Sendable {
     let client: TraceEvent.Client
 }
 
-/// The subscriptions that were refused most recently. They explain to operators why a client gets no messages.
+/// The most recently refused subscriptions. They are kept so that operators can see why a client gets no messages.
 struct RefusedSubscriptions {
     /// The maximum number of refusals that a loop remembers.
     static let limit = 1_000
@@ -17,7 +17,8 @@ struct RefusedSubscriptions {
     private var entries: [RefusedSubscription] = []
     /// The index of the oldest entry when the buffer is full.
     private var oldest = 0
-    /// The number of stored refusals for each connection. Most connections have none, so a lookup can skip the search.
+    /// The number of stored refusals for each connection. It avoids searching `entries` for a connection that has none,
+    /// which is the common case.
     private var counts: [ConnectionID: Int] = [:]
 
     mutating func append(_ entry: RefusedSubscription) {

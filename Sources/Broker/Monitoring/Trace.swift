@@ -4,7 +4,7 @@ import Model
 struct Trace {
     /// The maximum number of events queued for the operator. Further events are dropped.
     static let waitingLimit = 2_000
-    /// The maximum number of messages for which the trace records which nodes they have reached.
+    /// The maximum number of messages that the trace follows from node to node.
     static let messageLimit = 200
     /// The maximum number of subscribers that the trace remembers per node.
     static let clientLimit = 200
@@ -18,7 +18,7 @@ struct Trace {
     let command: Command.Trace
     /// When the trace stops waiting for answers.
     let answersDue: MonotonicTime
-    /// For each node that was asked: the number of its loops, and the loops that have answered.
+    /// For each queried node: how many event loops it has, and which of them have answered.
     var answers: [NodeID: (loops: Int, answered: Set<Int>)] = [:]
     /// The cluster members as last reported to the operator.
     var members: [NodeID: (name: String, trouble: String?, lag: UInt64)] = [:]
@@ -28,7 +28,7 @@ struct Trace {
     var hasFoundUser = false
     /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
-    /// The unreachable nodes whose last known users have already been reported to the operator.
+    /// The unreachable nodes for which the operator has already been shown a list of last known users.
     var describedNodes: Set<NodeID> = []
     /// The subscribers that were reported, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]
@@ -45,7 +45,7 @@ struct Trace {
         answersDue = now.monotonic + Self.answerLimit
     }
 
-    /// Whether all loops of all nodes that were asked have answered.
+    /// Whether every event loop on every queried node has answered.
     var isAnswered: Bool { answers.values.allSatisfy { $0.loops > 0 && $0.answered.count == $0.loops } }
 
     /// A traced message, and the nodes that it has reached so far.
@@ -70,8 +70,8 @@ struct Trace {
         return true
     }
 
-    /// Counts the message as arrived at `node`, so that it is not reported as missing a second time. Call this when
-    /// reporting the message as missing without waiting for the timeout.
+    /// Prevents the timeout from reporting a message as missing at `node`. Call this if the message has already been
+    /// reported as missing there.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)
@@ -121,10 +121,10 @@ struct Trace {
     /// Records that the client has processed the last events and can receive more.
     mutating func resume() { isClientReady = true }
 
-    /// Returns the next events for the operator's client; nil if the client is not ready or there are no events.
+    /// Returns the next events for the operator's client, or nil if the client is not ready or there are no events.
     ///
-    /// - Parameter isDue: true if the periodic timer makes this call. If nothing was sent since the timer last fired,
-    ///   such a call returns a reply even without events. The empty reply serves as a keepalive.
+    /// - Parameter isDue: pass true when calling from the periodic timer. If nothing was sent during the last interval,
+    ///   the method then returns an empty reply as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
         guard isClientReady, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }

@@ -1,7 +1,6 @@
 import Model
 
-// The encoding of trace messages between event loops of different nodes. Older nodes that do not support traces ignore
-// these messages.
+// The wire format of the trace messages that nodes exchange. Older nodes without trace support ignore these messages.
 
 extension ByteWriter {
     mutating func order(_ order: TraceOrder) {

@@ -12,7 +12,7 @@ package struct TraceEvent: Equatable, Sendable {
         case arrived
         /// A message has not reached a node in time. The event's `reason` says why.
         case missing
-        /// The event's `outcome` says whether one subscriber got a message.
+        /// The result of delivering a message to one subscriber. See the event's `outcome`.
         case delivery
         /// The event's `outcome` describes the current state of one subscriber.
         case subscriber
@@ -28,7 +28,7 @@ package struct TraceEvent: Equatable, Sendable {
         case topic
         /// Some events were dropped because there were too many. The event's ``count`` says how many were dropped.
         case leftOut = "left-out"
-        /// All nodes have answered. From now on, messages are traced.
+        /// All nodes have answered the trace request, and tracing of messages has begun.
         case ready
     }
 
@@ -42,7 +42,7 @@ package struct TraceEvent: Equatable, Sendable {
         case unread
         /// The message is queued, because the subscriber reads too slowly or is still receiving earlier messages.
         case queued
-        /// The message is no longer stored. The subscriber is told about the gap.
+        /// The message is no longer stored. The subscriber is told that it has missed messages.
         case lost
         /// The subscriber's filters exclude the message.
         case filtered
@@ -67,7 +67,7 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// The client's connection; nil for a publisher that is known only by the name in its message.
+        /// The client's connection. Nil if the publisher's details come from a message rather than from a live session.
         package var location: Location?
 
         /// Identifies a connection within its node, and says which protocol the connection uses.
@@ -88,8 +88,8 @@ package struct TraceEvent: Equatable, Sendable {
 
     package var kind: Kind
     package var time: WallTime
-    /// The name of the node where the event occurred, or its id if the name is unknown. Empty if the event concerns no
-    /// single node.
+    /// The name of the node where the event occurred, or its id if the name is unknown. Empty if the event is not about
+    /// a particular node.
     package var node: String
     package var topic: TopicName?
     /// The message that the event is about.
@@ -99,11 +99,11 @@ package struct TraceEvent: Equatable, Sendable {
     package var outcome: Outcome?
     /// The reason as text for operators; may be empty.
     package var reason = ""
-    /// For an event that summarizes several subscribers or dropped events: how many there are.
+    /// The number of unlisted subscribers (in a `more` event) or dropped events (in a `leftOut` event).
     package var count: UInt64 = 0
-    /// For a client that is not reading, when it was last heard from; nil if unknown.
+    /// When the client was last heard from, if known. Set only for a client that has stopped reading.
     package var since: WallTime?
-    /// For a client that is not reading, the number of bytes queued for it.
+    /// The number of bytes queued for the client. Set only for a client that has stopped reading.
     package var waitingBytes: UInt64 = 0
     /// The message as one JSON value. Empty if the message is too long, if it is a table row, or if the operator may
     /// not read it.
@@ -159,8 +159,8 @@ package struct TraceID: Hashable, Sendable {
     }
 }
 
-/// A request to an event loop to report events for a trace. The operator's event loop repeats the request periodically.
-/// When the requests stop, the receiving loop stops reporting.
+/// Asks an event loop to send events for a trace. The request works like a lease: the loop stops sending unless the
+/// request is repeated periodically.
 package struct TraceOrder: Equatable, Sendable {
     package let id: TraceID
     package let subject: TraceSubject
@@ -188,9 +188,8 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the reporting node, so that the receiver knows how many to wait for. It is set only
-    /// in the last report of an answer to ``TraceOrder/explains``, and is 0 in all other reports. A nonzero value
-    /// therefore marks the end of the answer.
+    /// Nonzero only in the last report that answers a request with ``TraceOrder/explains``. The value is the number of
+    /// event loops on the reporting node, which tells the receiver how many answers to expect.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -1,14 +1,14 @@
 import Model
 
-/// Reports what happens to messages on this event loop, for the traces of operators on any node. ``Traces`` collects
-/// the reports.
+/// Produces this event loop's trace events, which describe what happens to messages. ``Traces`` collects the events on
+/// the operator's node.
 ///
-/// With no active trace, each message costs one check of an empty list.
+/// When no trace is active, the only cost per message is a check for an empty list.
 package struct TraceWatches {
     /// The maximum number of traces for which a loop reports events. Requests for further traces are ignored.
     private static let watchLimit = 64
-    /// How long a loop keeps reporting for a trace after the last ``TraceOrder``. If no new one arrives in this time,
-    /// the operator is assumed to be gone.
+    /// How long a loop keeps reporting for a trace that is not renewed. After this time, the operator is assumed to be
+    /// gone.
     private static let orderLimit: Duration = .seconds(10)
 
     private let location: ShardLocation
@@ -17,8 +17,8 @@ package struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     private var users = KnownUsers()
-    /// For each trace that has asked for the current state of the subscribers: the number of clients that have yet to
-    /// confirm that they are reading (see ``ReceiptChecks``).
+    /// For each trace, the number of clients that must still answer a ping before the report on subscribers is
+    /// complete. See ``ReceiptChecks``.
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.
@@ -33,7 +33,7 @@ package struct TraceWatches {
         let startTime: WallTime
         var end: MonotonicTime
         var pace: TokenBucket
-        /// The number of messages that the rate limit has kept out of the trace since the last report.
+        /// The number of messages omitted since the last report because of the rate limit.
         var leftOut: UInt64 = 0
 
         init(_ order: TraceOrder, at now: Now) {
@@ -68,8 +68,8 @@ package struct TraceWatches {
         }
     }
 
-    /// Whether the trace's rate limit allows reporting another message. If not, adds 1 to the number of omitted
-    /// messages.
+    /// Applies the trace's rate limit to one message. Returns false, and counts the message as omitted, if the limit is
+    /// exceeded.
     private mutating func admitsMessage(_ index: Int, at now: MonotonicTime) -> Bool {
         if watches[index].pace.tryAcquire(at: now) { return true }
         watches[index].leftOut += 1
@@ -103,8 +103,8 @@ package struct TraceWatches {
 
     // MARK: Current state
 
-    /// Reports the current state of a topic's subscribers, or of a user. A client that appears to be receiving messages
-    /// is pinged first, to check that it really reads them. Its state is reported when that check ends.
+    /// Reports the current state of a topic's subscribers, or of a user. Clients that appear to be receiving messages
+    /// are pinged first, to confirm that they are reading. They are reported after the pong or a timeout.
     private mutating func explain(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -142,7 +142,7 @@ package struct TraceWatches {
         turn.emit(.peerMessage(.traced(report), to: trace.origin.node, loop: trace.loop))
     }
 
-    /// Reports the latest subscriptions that were refused.
+    /// Returns trace events for the most recently refused subscriptions.
     private func refusedSubscriptions(for subject: TraceSubject) -> [TraceEvent] {
         let found = refusals.newest(Self.refusalLimit) { concerns($0, subject) }
         return found.map { event(for: $0) }
@@ -235,8 +235,7 @@ package struct TraceWatches {
         let time = turn.now.wall
         reportChecks(passed, &turn) { check in
             guard check.event.kind == .delivery else { return check.event }
-            // Only a message with the outcome `sent` was written before the ping. For a message that was still queued,
-            // the pong does not prove that the client has read it.
+            // The pong confirms only messages that were written before the ping, not those that were still queued.
             guard check.event.outcome == .sent else { return nil }
             var event = check.event
             (event.outcome, event.time) = (.received, time)
@@ -270,17 +269,14 @@ package struct TraceWatches {
         }
     }
 
-    /// Ends the checks of a connection that is closing.
+    /// Stops waiting for pongs from a connection that is closing.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         guard receipts.count > 0 else { return }
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Sends the results of `checks` to the traces that asked for them. Each check tests whether a client is reading
-    /// from its connection.
-    ///
-    /// A trace may be waiting for several checks on this event loop. When the last of them ends, the report to that
-    /// trace is marked as complete.
+    /// Sends the results of `checks` (whether each client is reading) to the traces that asked for them. If these are
+    /// the last checks that a trace is waiting for, the report is marked as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -344,7 +340,7 @@ package struct TraceWatches {
                         event.kind = .refused
                         event.reason = "it is a duplicate: a message with the same messageId was published before"
                     }
-                    // Leave out the data of a table row, because a row may be readable by certain users only.
+                    // Omit the payload of a table row, because rows can have their own read permissions.
                     if draft.row == nil, draft.payload.count <= TraceEvent.dataLimit {
                         event.data = (draft.metadata?.contentType ?? .json).json(of: draft.payload)
                     }
@@ -389,7 +385,8 @@ package struct TraceWatches {
         }
     }
 
-    /// Reports the messages and gaps that a session receives while it catches up from the log.
+    /// Traces the messages that a session reads from the log while catching up, and any ranges of messages that it has
+    /// missed.
     mutating func trace(
         _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
         _ topic: TopicIndex,

@@ -7,7 +7,7 @@ import Model
 package struct Traces {
     /// The maximum number of traces that a loop collects.
     private static let limit = 10
-    /// How often a trace repeats its ``TraceOrder`` to the other loops, and reports missing messages to the operator.
+    /// How often a trace is renewed on the other event loops and checked for missing messages.
     private static let interval: Duration = .seconds(2)
 
     private let location: ShardLocation
@@ -78,8 +78,8 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator. If a trace
-    /// had nothing to report, the operator's client gets an empty reply as a keepalive.
+    /// Renews each trace on the other event loops, and tells the operator about messages that have not reached every
+    /// node. An idle trace sends the operator an empty reply as a keepalive.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -88,7 +88,7 @@ package struct Traces {
         if !traces.isEmpty { turn.schedule(.traces, at: turn.now.monotonic + Self.interval) }
     }
 
-    /// Handles the cluster status that a trace requested. Asks all reachable nodes to report events for the trace.
+    /// Continues a trace once the list of cluster members has arrived: asks every reachable node to send events.
     mutating func membersReported(
         _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ loop: LoopView, _ turn: inout Turn
     ) {
@@ -101,8 +101,8 @@ package struct Traces {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // If a user is traced, report a failed node only after the live nodes have answered. Until then, it is
-                // not clear whether the failed node matters for this user.
+                // When tracing a user, delay reporting a failed node until the live nodes have answered. Their answers
+                // show whether the user is connected elsewhere.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, loop, at: turn.now)])
                 }
@@ -166,7 +166,7 @@ package struct Traces {
         }
     }
 
-    /// Handles a report about a trace from an event loop of any node.
+    /// Handles trace events sent by an event loop on this or another node.
     mutating func collect(_ report: TraceReport, _ loop: LoopView, _ turn: inout Turn) {
         guard report.id.origin == location.origin, var trace = traces[report.id.number],
             let sessionIndex = loop.sessions.index(of: trace.connection)
@@ -203,7 +203,7 @@ package struct Traces {
             guard let message = event.message, let topic = event.topic,
                 trace.note(message, topic, at: node, now.monotonic), loop.isOnDisk(topic)
             else { return }
-            // These nodes are known to be down or unreachable, so report the message as missing without waiting.
+            // A node that is down or unreachable cannot get the message, so report it as missing there immediately.
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
                 trace.excuse(id, from: message)
                 trace.append([missing(message, topic, at: member, now)])
@@ -219,7 +219,7 @@ package struct Traces {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Every reachable node reports who was connected to the unreachable one. Show only the first report.
+        // Every live node sends its own list of the lost node's users. Show only the first list.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 

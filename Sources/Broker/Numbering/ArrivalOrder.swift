@@ -1,29 +1,31 @@
 import DequeModule
 import Model
 
-/// The order in which a topic's latest messages reached one node. Each node numbers the messages as they reach it, and
-/// a client's ``Bookmark`` holds such a number. If that node fails, the client resumes on another node, which uses this
-/// order to convert the number to a cursor. Unlike a number, a cursor is valid on every node.
+/// The order in which a topic's latest messages reached one node.
 ///
-/// The order is a list of *steps*. A step is a run of consecutive messages from one partition. If only one node
-/// publishes to a topic, there is one partition, so one step is enough.
+/// Each node numbers messages as they arrive, so a number in a ``Bookmark`` is valid only on the node that issued it.
+/// Suppose node A fails and its client resumes on node B. B uses A's arrival order to convert the number to a cursor,
+/// which is valid on every node.
+///
+/// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. A topic with a
+/// single publishing node has one partition, and so needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
-    /// The latest offset that the node had in each partition before the first step.
+    /// The node's offset in each partition where the recorded order begins.
     private var start: Cursor
     private var steps = Deque<Step>()
-    /// The latest offset that the node had in each partition after the last step.
+    /// The node's offset in each partition where the recorded order ends.
     private var end: Cursor
 
-    /// The maximum number of steps. Older steps are dropped, and the message numbers that they covered can no longer be
+    /// The maximum number of steps. Beyond it, the oldest steps are dropped, and their message numbers can no longer be
     /// converted to cursors.
     package static let stepLimit = 4_096
 
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether the position of this step in the order is uncertain. A node reports its order to its peers piece by
-        /// piece. If a report is lost, the next one shows which messages were skipped. But if they belong to several
-        /// partitions, their order of arrival stays unknown.
+        /// Whether this step's position in the order is unknown. This happens when a peer's report of its arrival order
+        /// is lost, and the report covered several partitions. The next report shows which messages arrived in the
+        /// meantime, but not in which order.
         let isUnordered: Bool
     }
 
@@ -37,8 +39,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends the order from a later report of the same node. If reports were lost in between, `later` may start
-    /// beyond the end of this order. Extra steps then fill the gap.
+    /// Extends this order with a later report from the same node. If reports were lost in between, adds steps for the
+    /// messages that they covered.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -55,8 +57,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // Drop a run of `isUnordered` steps as a whole. Dropping only part of the run could leave `start` at a
-        // combination of offsets that the node never had.
+        // Drop consecutive `isUnordered` steps together. Dropping only some of them could move `start` to a position
+        // that the node was never at.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)
@@ -64,10 +66,10 @@ package struct ArrivalOrder: Equatable, Sendable {
         }
     }
 
-    /// Converts a message number to the cursor just after that message; nil if the number is too old.
+    /// Returns the cursor just after the message with this number, or nil if the number is too old.
     ///
-    /// If the arrival order is not fully known, the result can be before the exact position, but never after it. The
-    /// result is exact if its ``Cursor/messageCount`` equals `number`.
+    /// If part of the arrival order is unknown, the cursor may be too early, but never too late. It is exact if its
+    /// ``Cursor/messageCount`` equals `number`.
     package func cursor(through number: UInt64) -> Cursor? {
         guard number >= start.messageCount else { return nil }
         guard number < end.messageCount else { return end }

@@ -1,10 +1,10 @@
 import Model
 
-/// The reads that are waiting for a bookmark to be converted to a cursor. The bookmark was issued by another node, or
-/// by this node before a restart.
+/// The reads that are waiting for a bookmark to be converted to a cursor. This is needed for bookmarks issued by
+/// another node, or by this node before a restart.
 ///
-/// This node first tries to convert the bookmark itself. If it has no exact result, it asks all other nodes. An answer
-/// can lie before the true position but never after it, so the one furthest along in the topic is used.
+/// This node first tries the conversion itself. If the result is not exact, it asks all other nodes. Their cursors may
+/// be too early but never too late, so the most advanced one wins.
 package struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 
@@ -20,7 +20,7 @@ package struct BookmarkLookups {
         let reference: RequestReference
         /// The best answer so far.
         package var cursor: Cursor?
-        /// How many other nodes have not answered; nil until they are asked.
+        /// The number of peers that have yet to answer. Nil until the peers are asked.
         var unanswered: Int?
 
         package init(

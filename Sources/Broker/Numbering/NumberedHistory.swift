@@ -1,15 +1,14 @@
 import Model
 
-/// A request for a topic's stored messages, each with its number. A node numbers the messages in the order in which
-/// they reach it (see ``Bookmark``).
+/// A request for a topic's stored messages and their numbers. A node numbers messages in the order in which it receives
+/// them (see ``Bookmark``). The topic must be a stream on disk.
 ///
-/// The request has a lasting side effect: from then on, the event loop also attaches numbers to the new messages that
-/// it delivers to the topic's subscribers. The topic must be a stream that is stored on disk.
+/// The request also turns on numbering for the topic: from then on, this event loop adds numbers to live messages too.
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start
-    /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. If it is 0, the reply
-    /// describes the start position and contains no messages.
+    /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. Pass 0 to get only the
+    /// start position.
     package var limit: Int
     /// Whether to return the messages before the start position, rather than those after it. Either way, the reply
     /// lists the messages in ascending order.
@@ -31,7 +30,8 @@ package struct NumberedHistory: Sendable {
 
 /// The answer to a ``NumberedHistory``.
 package struct NumberedPage: Sendable {
-    /// The messages that were read. The page's ``TopicPage/number`` is nil if no node could convert the bookmark.
+    /// The messages that were read. ``TopicPage/number`` is nil if no node could find the position of the request's
+    /// bookmark.
     package let page: TopicPage
     /// A bookmark for the position after the topic's newest message.
     package let newest: Bookmark

@@ -72,8 +72,8 @@ final class NumberingHandler {
         turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
     }
 
-    /// Gives a new message its number in this node's order of arrival, which Centrifugo clients use as their offset.
-    /// Call this before the topic's latest offsets (`heads`) are advanced to include the message.
+    /// Numbers a new message by its order of arrival on this node. Centrifugo clients use the number as their offset.
+    /// Call this before adding the message to the topic's latest offsets (`heads`).
     func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced {
         let partition = item.record.partition(of: message)
         if context.topics[topic].followerCount > 0, !context.peers.runs.isEmpty {
@@ -102,8 +102,8 @@ final class NumberingHandler {
         }
     }
 
-    /// Converts a bookmark to a cursor. If this node issued the bookmark, the cursor comes from its own log. Otherwise,
-    /// it comes from the ``ArrivalOrder`` that the issuing node has reported.
+    /// Converts a bookmark to a cursor. For its own bookmarks, this node reads its log. For a peer's bookmarks, it uses
+    /// the ``ArrivalOrder`` that the peer has reported.
     private func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
         guard issuer.node == context.location.origin.node else {
@@ -139,7 +139,7 @@ final class NumberingHandler {
         readNumbered(history, lookup.reference, sessionIndex, &turn)
     }
 
-    /// Starts to report the order of the numbered topics to the other nodes again.
+    /// Schedules the periodic reports that keep peers from forgetting this node's message order.
     func renewReports(_ turn: inout Turn) { reports.renew(&turn) }
 
     /// Ends a bookmark lookup that has taken too long.
@@ -151,7 +151,7 @@ final class NumberingHandler {
         sendLocation(page.cursor, to: lookup, &turn)
     }
 
-    /// Answers a request for numbered messages with the result of its read.
+    /// Answers a request for numbered messages, once they have been read from the log.
     func numberedPageRead(
         _ result: Result<TopicPage, Refusal>, of name: TopicName, generation: UInt32, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn

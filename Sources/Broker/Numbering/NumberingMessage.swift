@@ -6,7 +6,8 @@ package enum NumberingMessage: Sendable {
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers `locate` with a cursor that is guaranteed to be at or before the bookmark; nil if the node knows none.
+    /// Answers `locate`. The cursor is at or before the bookmark's position, or nil if the node cannot convert the
+    /// bookmark.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

@@ -1,20 +1,19 @@
 import Model
 
 /// Tells the other nodes in which order this loop receives a topic's messages. They need the order to convert this
-/// node's ``Bookmark``s, so it is reported only for topics whose messages are numbered.
+/// node's ``Bookmark``s to cursors. Only topics with numbered messages are reported.
 package struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
     private var reported: Set<TopicName> = []
-    /// The topics whose reports must be repeated.
+    /// The topics that are due for a periodic report.
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports to the other nodes. It is short to limit duplicates after a failover. If
-    /// this node fails, its clients resume on other nodes, and may again receive any message that this node had not yet
-    /// reported.
+    /// The minimum time between two reports to the other nodes. A short pause means fewer duplicates after a failover,
+    /// because clients that resume on another node may receive all unreported messages again.
     private static let pause = Duration.milliseconds(5)
-    /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
+    /// How often an idle topic with subscribers is reported, so that peers do not forget its message order.
     static let renewalInterval = Duration.seconds(300)
 
     package init() {}
@@ -28,14 +27,14 @@ package struct OrderReports {
         reported.insert(topic.name)
     }
 
-    /// Records a message. Call this before the topic's latest offsets (`heads`) are advanced to include the message.
+    /// Adds a message to the next report. Call this before adding the message to the topic's latest offsets (`heads`).
     package mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
         startReport(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)
     }
 
-    /// Schedules another report for each recently reported topic that still has subscribers. Without it, peers would
-    /// forget the topic's arrival order.
+    /// Schedules another report for each recently reported topic that still has subscribers. Peers forget a topic's
+    /// arrival order if it is not reported regularly.
     mutating func renew(_ turn: inout Turn) {
         guard !reported.isEmpty else { return }
         renewals.formUnion(reported)
@@ -43,8 +42,7 @@ package struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the waiting reports. Also repeats the reports of at most `limit` topics, so that peers do not forget the
-    /// arrival order of those topics.
+    /// Sends the pending reports, plus up to `limit` periodic reports that keep peers from forgetting a topic.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -69,7 +67,7 @@ package struct OrderReports {
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
 /// eventually dropped.
 package struct PeerOrders {
-    /// The orders of each topic and node, by event loop.
+    /// The arrival orders, keyed by topic and node, and then by event loop.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
     private var newerSize = 0
