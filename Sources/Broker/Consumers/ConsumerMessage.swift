@@ -18,19 +18,19 @@ package enum DirectoryMessage: Sendable {
     case open(ConsumerKey, OpenRequest)
     /// Stores the consumer's progress. Answered by `saved`. A consumer has one save in flight at a time.
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
-    /// Detaches the consumer from its connection, or cancels a pending `open`. If the snapshot or `expiry` is nil, the
-    /// stored snapshot or expiry stays unchanged.
+    /// Detaches the consumer from its connection, or cancels a pending `open`. Pass nil for the snapshot or for
+    /// `expiry` to keep the stored value.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
     /// Reports that the consumer's client has logged in again and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
-    /// Answers `open` if the client must use a separate consumer instead of the one that it asked for (see
-    /// ``ConsumerRights/separateKey(for:)``).
+    /// Answers `open` if the client must use a different consumer, usually because it lacks the rights for the one that
+    /// it asked for (see ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
     /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
     /// record is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
-    /// Tells a consumer that its record is replicated. If the refusal is not nil, `open` or `save` has failed instead.
+    /// Reports the result of `open` or `save`. A nil refusal means success: the consumer's record is replicated.
     case saved(ConsumerID, Refusal?)
     /// Tells a consumer not to save again before this time. Sent before `saved`.
     case throttled(ConsumerID, until: MonotonicTime)
@@ -61,8 +61,8 @@ package enum DirectoryMessage: Sendable {
 package enum ConsumerMessage: Sendable {
     /// Asks a node's directory for its record of a consumer.
     case inquiry(ConsumerKey, Inquiry, to: Origin)
-    /// Answers `inquiry`. If `isTaken` is true, the asking node must give up its attempt to open or clean up the
-    /// consumer.
+    /// Answers `inquiry`. If `isTaken` is true, the asking node must leave the consumer alone: it may neither open it
+    /// nor clean it up.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
     /// Answers `inquiry`: a connection holds the consumer, and the asking client lacks the rights to take it over.
     case denied(ConsumerKey, number: UInt64)
@@ -76,12 +76,11 @@ package enum ConsumerMessage: Sendable {
     package struct Inquiry: Sendable {
         let origin: Origin
         let number: UInt64
-        /// When the asking node began to open the consumer; nil if it only wants to read the record. If two nodes try
-        /// to open a consumer concurrently, the node whose client has more rights wins. If neither client has more
-        /// rights, the later attempt wins.
+        /// When the asking node began to open the consumer; nil if it is not opening the consumer. If two nodes open a
+        /// consumer concurrently for clients with equal rights, the later attempt wins.
         let opensAt: WallTime?
-        /// The rights of the client that opens the consumer; nil if there is no client. The rights are also left out
-        /// while any node runs an older version of Roost that cannot decode them.
+        /// The rights of the client that opens the consumer, if any. Always nil while the cluster contains a node that
+        /// is too old to decode rights.
         var rights: ConsumerRights?
     }
 

@@ -10,7 +10,7 @@ struct ConsumerProgress {
     var lastNumber: UInt16 = 0
     /// The messages that the consumer has read from its topics and that the client has not acknowledged yet, in order.
     var deliveries: [PendingDelivery] = []
-    /// How far the consumer has read. A topic without a cursor starts at its oldest message.
+    /// How far the consumer has read in each topic. A topic that is missing here is read from its oldest message.
     var cursors: [TopicName: Cursor] = [:]
 
     /// Removes the newest deliveries if there are too many for one record. Also moves the cursors back, so that a
@@ -23,8 +23,8 @@ struct ConsumerProgress {
 
     /// Encodes the progress for the consumer's record.
     ///
-    /// - Parameter isFinal: whether the consumer has stopped sending. If false, all deliveries are stored as "possibly
-    ///   sent", because they may still be sent after the record is written.
+    /// - Parameter isFinal: whether the consumer has stopped sending. A running consumer can still send a delivery
+    ///   after the record is written, so all of its deliveries are stored as "possibly sent".
     func encoded(isFinal: Bool) -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256 + state.count + 12 * deliveries.count)
         var partitions = PartitionNumbers()

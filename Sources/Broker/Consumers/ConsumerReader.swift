@@ -16,26 +16,25 @@ package struct ConsumerReader {
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// The topic's generation when the reader registered with the topic's catch-up buffer; nil if the reader is not
-        /// registered. After an unsubscribe, a backlog can outlive its topic. If the topic is then created again, its
-        /// generation differs, which shows that the reader is not registered with the new topic.
+        /// The generation of the topic whose catch-up buffer this reader uses; nil if it uses none. The generation
+        /// distinguishes the topic from a later topic with the same name.
         var bufferedGeneration: UInt32?
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
     }
 
-    /// Whether the reader keeps a cursor for every topic. A consumer that is not stored needs cursors only for the
-    /// topics in which it is behind.
+    /// Whether the reader remembers its position in every topic. If false, it remembers only its position in topics
+    /// with a backlog, which is enough for a consumer that is never saved.
     private let keepsCursors: Bool
     private(set) var cursors: [TopicName: Cursor] = [:]
     private var backlogs: [TopicName: Backlog] = [:]
     /// The topics to read, in order.
     private var turns = ArrivalList<TopicName>()
-    /// Topics whose backlog is set aside, because no member of the group can take their messages now.
+    /// Topics that a group has paused reading, because none of its members can take their messages right now.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
-    /// A resumed consumer may need messages that have not been replicated from its previous node yet. It waits for them
-    /// until this time.
+    /// After a consumer moves to this node, some of its messages may not have been replicated here yet. The consumer
+    /// waits for them until this time.
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
@@ -68,8 +67,8 @@ package struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Switches a topic from the live stream to reading from the log. `item` is the topic's latest message, and becomes
-    /// the first message of the backlog.
+    /// Stops taking a topic's messages as they arrive, and queues the topic to be read from the log. Reading starts at
+    /// `item`, which is the topic's latest message.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)
@@ -88,8 +87,8 @@ package struct ConsumerReader {
         if turns.remove(topic) { parked.append(topic) }
     }
 
-    /// Call this when a message was removed from the delivery window without being delivered. Moves the cursor back, so
-    /// that the message is read again. Reading the topic pauses until ``unpark(_:)`` or ``unparkAll()`` is called.
+    /// Moves the cursor back, so that a message that was dropped from the delivery window is read again. Also pauses
+    /// reading the topic until ``unpark(_:)`` or ``unparkAll()`` is called.
     package mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         cursors[topic]?.rewind(delivery.partition, before: delivery.offset)
@@ -108,9 +107,9 @@ package struct ConsumerReader {
         parked = ArrivalList()
     }
 
-    /// Returns to the live stream if the rest of the backlog is in memory.
+    /// Finishes catching up in a topic, provided that the rest of the backlog is in memory.
     ///
-    /// - Returns: the rest of the backlog; nil if the log must be read.
+    /// - Returns: the rest of the backlog; nil if it must be read from the log.
     mutating func joinLive(_ topic: TopicIndex, _ topics: inout Topics) -> [Sequenced]? {
         let name = topics[topic].name
         let (backlog, cursor) = (backlogs[name]!, cursors[name] ?? Cursor())
@@ -163,7 +162,7 @@ package struct ConsumerReader {
         for topic in Array(backlogs.keys) { endBacklog(of: topic, &topics) }
     }
 
-    /// Returns to the live stream without reading the backlog.
+    /// Discards a topic's backlog. From now on, the consumer takes the topic's new messages as they arrive.
     mutating func endBacklog(of name: TopicName, _ topics: inout Topics) {
         guard let backlog = backlogs.removeValue(forKey: name) else { return }
         if let topic = topics.index(of: name), backlog.isBuffered(in: topics[topic]) { topics.removeReader(of: topic) }

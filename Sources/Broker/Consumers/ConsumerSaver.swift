@@ -35,9 +35,9 @@ final class ConsumerSaver {
 
     /// Abandons a delivery.
     ///
-    /// If an exactly-once delivery may have been sent, the client may still remember its number. The client would then
-    /// mistake a later message with that number for a duplicate. To prevent this, the node sends `released` before it
-    /// reuses the number. That notice makes the client forget the number.
+    /// A client remembers the number of each exactly-once delivery that it receives, and ignores another message with
+    /// that number as a duplicate. So if the delivery may have been sent, the node first sends `released`, which makes
+    /// the client forget the number. Only then can the number be reused.
     func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
         let number = delivery.id.number
         if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {

@@ -14,12 +14,11 @@ package struct ConsumerSaves {
         case admitMembers
     }
 
-    /// How long a save is delayed if nothing waits for it. The delay grows with the size of the record: 1 s, plus 1 s
-    /// for each full 64 KiB.
+    /// The delay before a save that is not urgent. It is 1 s, plus 1 s for each full 64 KiB of the record.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// Limits how often a large record is saved: the minimum time between two saves is 25 ms per full 64 KiB of the
-    /// record. Without this limit, tiny requests could make every node store a large record again and again.
+    /// The minimum time between two saves, for each full 64 KiB of the record. Without this limit, a stream of tiny
+    /// requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool

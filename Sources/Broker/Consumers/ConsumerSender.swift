@@ -38,8 +38,8 @@ final class ConsumerSender {
         let timeout = consumer.window.nextTimeout
         var budget = context.settings.topicsPerTurn
         var hasResumed: Bool
-        // Resume a group's postponed topics first. Otherwise, a busy topic could take every free slot in a member's
-        // window, and the postponed topics would wait forever.
+        // Topics that have been waiting for a free group member go first. Otherwise, a busy topic could keep every
+        // member full, and the waiting topics would starve.
         resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
@@ -113,8 +113,8 @@ final class ConsumerSender {
         for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
             consumer.count(&turn)
             if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
-            // If a group assigned the message, do not requeue it here. The group's dispatcher uses the same timeout and
-            // redelivers the message.
+            // Do not requeue a message that came from a group. The group has the same timeout and redelivers the
+            // message itself.
             if delivery.assignment == nil {
                 consumer.window.requeue(delivery.id.number)
             } else {
@@ -165,8 +165,8 @@ final class ConsumerSender {
     /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
     private func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = context.topics.index(of: delivery.topic) else { return false }
-        // If the group's cursor was moved back to before this message, drop the delivery. The group will read the
-        // message from the log again.
+        // The group's read position has moved back, and the group will read this message from the log again. Drop this
+        // copy.
         if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
             !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
         {
@@ -204,8 +204,8 @@ final class ConsumerSender {
         return true
     }
 
-    /// Moves a dispatcher's next delivery from the queue to ``SetAsideDeliveries``. If that collection grows too large,
-    /// the dispatcher drops some deliveries from it, and later reads their messages from the log again.
+    /// Takes the next delivery out of a group's queue, because it cannot be sent yet. If too many deliveries are set
+    /// aside like this, some are dropped and later read from the log again.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
@@ -221,8 +221,8 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Resumes the postponed topics that can continue because a member has room again. Returns whether it resumed any
-    /// topic.
+    /// Resumes the topics that were waiting for a group member, if a member now has room for their messages. Returns
+    /// whether any topic was resumed.
     @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
         guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
         let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {

@@ -4,8 +4,8 @@ import Model
 enum ConsumerStep {
     /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
-    /// Waits until the other nodes confirm that they forward the messages that match the filter. Messages of in-memory
-    /// topics reach this node only if it has asked for them.
+    /// Waits until the other nodes confirm that they forward matching messages to this node. They forward the messages
+    /// of in-memory topics only on request.
     case awaitInterest(TopicFilter)
     /// Waits until the subscription's group has started.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)

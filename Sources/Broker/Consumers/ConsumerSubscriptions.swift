@@ -10,8 +10,8 @@ struct ConsumerSubscriptions {
     private var starting: Set<ID> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
-    /// The filters for which this consumer has asked other nodes to forward messages. This is needed for in-memory
-    /// topics, whose messages go only to nodes that ask for them.
+    /// The filters whose messages this consumer has requested from other nodes. Nodes forward the messages of in-memory
+    /// topics only on request.
     private var interests: Set<TopicFilter> = []
     /// For each subscription to a group, the presence entry that announces this consumer as a member.
     private(set) var memberships: [ID: PresenceKey] = [:]
@@ -60,7 +60,7 @@ struct ConsumerSubscriptions {
         lastMatch = (topic, found)
     }
 
-    /// Why there is no room for a subscription; nil if there is.
+    /// Checks a subscription against the consumer's limits. Returns nil if the subscription can be added.
     func refusal(of subscription: ConsumerSubscription, limit: Int, isStored: Bool) -> Refusal? {
         let id = subscription.id
         guard subscription.options.count <= ConsumerLimits.optionBytes else {
@@ -92,9 +92,8 @@ struct ConsumerSubscriptions {
 
     /// Removes a subscription.
     ///
-    /// - Returns: what the caller must still clean up, or nil if the subscription did not exist. If `holdsInterest` is
-    ///   true, the other nodes are still forwarding messages for the filter. `membership` is the subscription's
-    ///   presence entry in its group.
+    /// - Returns: nil if the subscription did not exist. Otherwise, what the caller must still clean up: whether other
+    ///   nodes still forward messages for the filter, and the presence entry that makes the consumer a group member.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)

@@ -2,7 +2,7 @@ import Model
 
 /// The consumers that are open on one event loop, including the dispatchers of consumer groups.
 ///
-/// The parts that serve consumers share one instance.
+/// Each event loop has one instance, which its components share.
 package final class Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
@@ -12,7 +12,7 @@ package final class Consumers {
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     package private(set) var filterCount = 0
-    /// How many of these filters have a wildcard.
+    /// How many of the filters in ``filterCount`` have a wildcard.
     package private(set) var wildcardCount = 0
     /// The last result of ``receivers(ofMessageIn:)``; nil after the consumers or their filters have changed.
     private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
@@ -40,10 +40,10 @@ package final class Consumers {
         }
     }
 
-    /// Removes a consumer from this loop.
+    /// Removes a consumer from this event loop.
     ///
-    /// - Parameter delay: used only if the consumer is a group's dispatcher. After this delay, the loop checks whether
-    ///   it must open the dispatcher again.
+    /// - Parameter delay: how long to wait before checking whether a group's dispatcher must be reopened. Ignored for
+    ///   other consumers.
     package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         lastReceivers = nil
@@ -82,7 +82,7 @@ package final class Consumers {
         return counts
     }
 
-    /// How many connections of this loop receive a topic's messages, with or without a consumer.
+    /// How many connections on this event loop receive a topic's messages, either directly or through a consumer.
     func subscriberCount(of name: TopicName, among topics: Topics) -> Int {
         (topics[name]?.followerCount ?? 0) + reading(name).count
     }
@@ -135,7 +135,7 @@ package final class Consumers {
                 dispatcher.window.requeue(delivery.id.number)
             }
         }
-        // The members have changed, so the group may now have a member that can take the messages of a postponed topic.
+        // A new or changed member may be able to take messages that no member could take before.
         dispatcher.resumePostponed()
         return dispatcher
     }

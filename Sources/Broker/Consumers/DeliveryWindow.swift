@@ -4,9 +4,8 @@ import Model
 /// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 package struct DeliveryWindow {
-    /// The maximum number of deliveries that are stored in the consumer's record. The window itself can exceed this
-    /// number in only two cases: `enqueue` commands have added messages, or the window belongs to a group with many
-    /// users.
+    /// The maximum number of deliveries that are stored in the consumer's record. The window in memory can hold more,
+    /// for example in a group with many users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -15,14 +14,12 @@ package struct DeliveryWindow {
     /// The numbers of the deliveries that are not in flight, in order.
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
-    /// The total size of the messages of all deliveries, including messages that were freed to save memory.
+    /// The total size of the deliveries' messages. A message counts even if it is no longer in memory.
     private var bytes = 0
-    /// The numbers of the deliveries whose messages are in memory; ``loadedBytes`` is their total size. Used only by a
-    /// group's dispatcher.
+    /// The deliveries whose messages are in memory. Tracked only for a group's dispatcher.
     private var loaded: Set<UInt16> = []
     private(set) var loadedBytes = 0
-    /// The number and size of the deliveries that each user has in flight; nil unless this is the window of a group's
-    /// dispatcher.
+    /// How many deliveries and bytes each user has in flight. Tracked only for a group's dispatcher.
     private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
@@ -30,7 +27,7 @@ package struct DeliveryWindow {
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
-    /// A lower bound for the time at which the next delivery in flight times out.
+    /// No delivery in flight times out before this time.
     package private(set) var nextTimeout = MonotonicTime.distantFuture
 
     package init(size: Int, of key: ConsumerKey) {
@@ -56,14 +53,15 @@ package struct DeliveryWindow {
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // Deliveries in flight do not count here, so that busy members cannot stop a group from reading messages for
-        // its other members. Set-aside deliveries do count, and can take up to `readAhead` slots. The limit is twice
-        // `readAhead`, so that there is always room for new messages.
+        // A group must keep reading for its idle members while other members are busy, so deliveries in flight do not
+        // count. Deliveries that no member can take may fill up to `readAhead` slots. Allow twice that many, to leave
+        // room for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
-    /// Whether there is room for a message from an `enqueue` command, or for a message that a group assigns.
+    /// Whether there is room for a message that the consumer did not read itself: one from an `enqueue` command or from
+    /// a group.
     var acceptsEnqueued: Bool {
         deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
     }
@@ -91,8 +89,8 @@ package struct DeliveryWindow {
 
     /// Marks ``next`` as in flight.
     ///
-    /// - Parameter user: the user of the group member that gets the delivery. The delivery counts towards this user's
-    ///   share of the window.
+    /// - Parameter user: the user that the receiving group member is logged in as. The delivery counts towards this
+    ///   user's share of the window.
     package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
     {
         let number = queue.removeFirst()
@@ -176,11 +174,11 @@ package struct DeliveryWindow {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// If too many deliveries are set aside, picks one topic and removes its deliveries that are not in flight. Returns
-    /// the removed deliveries. The caller must read their messages from the log again later.
+    /// If too many deliveries are set aside, drops the waiting deliveries of one topic and returns them. The caller
+    /// must later read their messages from the log again.
     ///
-    /// If possible, the method removes only deliveries that were never assigned to a member. Those are the topic's
-    /// newest messages, so the caller can read them again without repeating any other message.
+    /// The method prefers deliveries that were never given to a member. These are the topic's newest messages, so
+    /// reading them again causes no duplicates.
     mutating func removeExcess() -> [PendingDelivery]? {
         guard aside.isOverfull else { return nil }
         let fresh = aside.largest { !deliveries[$0.number]!.wasAssigned }
@@ -200,9 +198,10 @@ package struct DeliveryWindow {
 
     // MARK: Saving and resuming
 
-    /// The deliveries to store, in order. If this consumer is a group member, messages from the group are left out,
-    /// because the group stores them. If this consumer is a group's dispatcher, the result can have more than
-    /// ``storedLimit`` entries.
+    /// The deliveries to save, in order. Messages that came from a group are left out, because the group saves them
+    /// itself.
+    ///
+    /// For a group's dispatcher, the result can exceed ``storedLimit``.
     package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
@@ -221,9 +220,8 @@ package struct DeliveryWindow {
         (last.number, savedThrough) = (lastNumber, last.serial)
     }
 
-    /// Returns the deliveries whose messages can be loaded together with the message of `first`, in one read of the
-    /// log. These deliveries are near the front of the queue, and their messages are not in memory. They have the same
-    /// topic and partition as `first`, and the same or a higher offset.
+    /// Returns the queued deliveries whose messages can be loaded in the same log read as `first`. Looks only at the
+    /// front of the queue.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
         queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }
@@ -265,7 +263,7 @@ package struct PendingDelivery {
     let partition: Partition
     package let offset: UInt64
     let guarantee: DeliveryGuarantee
-    /// The message to deliver. It is nil after a resume, and after it was freed to save memory.
+    /// The message to deliver; nil if it is not in memory, for example after the consumer has resumed.
     fileprivate(set) var item: Sequenced?
     /// The size of the message in bytes; 0 if it has never been loaded.
     fileprivate(set) var size = 0
@@ -274,13 +272,13 @@ package struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
-    /// Whether the message may have been sent before the latest attempt.
+    /// Whether the latest attempt to send the message may have been a repeat.
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?
     /// The group member to which the message is assigned. Used only in the window of a group's dispatcher.
     fileprivate(set) var member: String?
-    /// The user of ``member``. Used only in the window of a group's dispatcher.
+    /// The user that ``member`` is logged in as. Used only in the window of a group's dispatcher.
     fileprivate var user: String?
     /// Whether the delivery may ever have been in flight. It stays true even if the group member declined the delivery.
     fileprivate var wasAssigned = false

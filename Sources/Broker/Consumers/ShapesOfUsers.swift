@@ -1,16 +1,16 @@
 import Model
 
-/// Counts how many different filter shapes each user's consumers use on one event loop. A filter's *shape* says which
-/// levels are wildcards: `a/+/c` and `x/+/z` have the same shape. Only filters with more than
+/// Limits the number of different filter shapes that one user's consumers use on an event loop. Two filters have the
+/// same *shape* if their wildcards are at the same levels, as in `a/+/c` and `x/+/z`. Only filters with more than
 /// ``ConsumerLimits/shallowLevels`` levels count.
 ///
-/// Each message is matched against the filters of all consumers, and each shape adds a path to that search. A limit for
-/// each connection is not enough, because a user can open many connections.
+/// Each additional shape makes it slower to match a message against the filters. The limit is per user, because a user
+/// could evade a per-connection limit by opening more connections.
 struct ShapesOfUsers {
     /// For each user, the number of subscriptions with each shape.
     private var users: [[UInt8]: [String: Int]] = [:]
 
-    /// Why a consumer cannot add a filter; nil if it can.
+    /// Checks a new filter against the user's limit on shapes. Returns nil if the consumer may add the filter.
     func refusal(of filter: TopicFilter, for key: ConsumerKey) -> Refusal? {
         guard let (user, shape) = Self.entry(filter, key), let shapes = users[user], shapes[shape] == nil,
             shapes.count >= ConsumerLimits.deepShapesPerUser
@@ -31,8 +31,8 @@ struct ShapesOfUsers {
         if users[user]!.isEmpty { users[user] = nil }
     }
 
-    /// Returns nil if the filter does not count towards the limit. Filters without wildcards and filters with few
-    /// levels do not count. Neither do the filters of groups, because groups have their own limits.
+    /// Returns the user and the shape under which a filter is counted. Returns nil for exempt filters: those without
+    /// wildcards, those with few levels, and those of groups.
     private static func entry(_ filter: TopicFilter, _ key: ConsumerKey) -> (user: [UInt8], shape: String)? {
         guard filter.exact == nil, case .exclusive(let user, _) = key,
             filter.text.utf8.count(where: { $0 == UInt8(ascii: "/") }) >= ConsumerLimits.shallowLevels

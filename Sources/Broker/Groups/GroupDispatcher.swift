@@ -4,9 +4,9 @@ import Model
 /// One node's dispatch state for one queue group: queued messages, in-flight messages, and the read position in the
 /// log.
 ///
-/// A message is *settled* once it has been acknowledged, or abandoned after too many attempts. The dispatcher keeps no
-/// list of settled messages. Instead, every message up to the cursor ``readThrough`` counts as settled, unless it is
-/// still queued, in flight, or waiting to be written as a dead letter.
+/// A message is *settled* once it is acknowledged or has run out of attempts. The dispatcher tracks only the unsettled
+/// messages: those that are queued, in flight, or about to become dead letters. Every other message up to
+/// ``readThrough`` is settled.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
@@ -15,7 +15,7 @@ struct GroupDispatcher {
     var readThrough: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
-    /// Whether the group follows the live stream. If not, it reads the log.
+    /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
     var isCaughtUp = false
     var read: ReadID?
     /// Messages to redeliver. They are dispatched before new messages.
@@ -24,11 +24,11 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// The offsets that the dispatcher enqueued before it moved its read position back. When it reads these messages a
-    /// second time, it skips them.
+    /// Offsets that were already queued once. After the read position moves back, the dispatcher skips them to avoid
+    /// duplicates.
     var skipped = OffsetRanges()
-    /// The offsets of messages that this node dispatched, but that were acknowledged only after another node had taken
-    /// over their partition. These offsets are not in the group's record yet.
+    /// Acknowledgements that reached this node after another node had taken over the partition. They are not in the
+    /// group's record yet.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
@@ -91,8 +91,8 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue has reached `1 / share` of its message limit or of its byte limit. For example, a `share` of 2
-    /// asks whether the queue is at least half full.
+    /// Whether the queue has reached its message limit or its byte limit. Both limits are divided by `share`: pass 2 to
+    /// ask whether the queue is half full.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }
@@ -187,12 +187,12 @@ struct GroupDispatcher {
         }
     }
 
-    /// Returns the offsets of the settled (acknowledged or abandoned) messages. Only partitions for which `isOwned`
-    /// returns true are examined.
+    /// Returns the offsets of the settled (acknowledged or abandoned) messages in the partitions that satisfy
+    /// `isOwned`.
     ///
     /// - Parameters:
-    ///   - floor: returns an offset for each partition. The messages up to that offset are already known to be settled.
-    ///   - letters: messages that are not yet written to the dead-letter topic. They do not count as settled.
+    ///   - floor: for each partition, the offset up to which all messages are already known to be settled.
+    ///   - letters: messages that still have to be written to the dead-letter topic. They do not count as settled.
     func settled(after floor: (Partition) -> UInt64, except letters: [Work], where isOwned: (Partition) -> Bool)
         -> OffsetRanges
     {

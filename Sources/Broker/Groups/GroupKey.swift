@@ -21,7 +21,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
 
     /// A 64-bit FNV-1a hash of `topic`, `acknowledges` and `name`. The hash is the same on all nodes.
     ///
-    /// The names are normalized before hashing, because keys that differ only in their Unicode spelling are equal.
+    /// The names are Unicode-normalized first, so that equal keys always have the same hash.
     var hash64: UInt64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
@@ -34,8 +34,8 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     package func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// The score of `node` in rendezvous hashing. `origin` is a node that has stopped or restarted. The live node with
-    /// the highest score takes over, and dispatches the remaining messages of `origin` to this group.
+    /// A rendezvous-hashing score that picks a successor for a stopped or restarted node (`origin`). The live node with
+    /// the highest score dispatches the messages that the stopped node has left for this group.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1

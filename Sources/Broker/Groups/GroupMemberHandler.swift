@@ -1,8 +1,9 @@
 import Model
 
-/// Serves the members of queue groups that are connected to this event loop.
+/// Serves the queue group members that are connected to this event loop.
 ///
-/// It also holds back a delivery, for either kind of group, until earlier changes to its topic have arrived.
+/// A message can reach this node before an earlier change to its topic does. The handler holds such a message until the
+/// change arrives. It does this for both queue groups and consumer groups.
 final class GroupMemberHandler {
     private let context: ShardContext
     private let monitoring: MonitoringHandler
@@ -17,8 +18,8 @@ final class GroupMemberHandler {
         memberships = GroupMemberships(settings: context.settings, location: context.location)
     }
 
-    /// Passes a delivery to its group member. The publishing node may have changed a topic before it sent the message.
-    /// If that change has not reached this node yet, the delivery waits for it.
+    /// Passes a message to its group member. If the publishing node had made changes to topics that this node has not
+    /// received yet, holds the message until they arrive.
     func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         let record = delivery.record
         if record.origin == context.location.origin { return deliverNow(delivery, &turn) }
@@ -26,8 +27,8 @@ final class GroupMemberHandler {
         if !heldDeliveries.origins.contains(record.origin),
             record.seen <= context.ledger.registryPosition(of: record.origin)
         {
-            // The position check above may have counted a topic change that has only just arrived. Apply the changes
-            // now, so that the delivery is checked against them.
+            // A change to a topic may have arrived without being applied yet. Apply it now, so that the delivery is
+            // checked against the current state of the topic.
             context.applyTopicChanges(&turn)
             if record.message.map({ context.isOutdated($0.topic) }) != true { return deliverNow(delivery, &turn) }
         }
@@ -37,8 +38,8 @@ final class GroupMemberHandler {
         heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
     }
 
-    /// Passes on the held deliveries whose topic changes have arrived. Declines the deliveries that have waited too
-    /// long.
+    /// Releases the deliveries that were waiting for a change to a topic, if the change has arrived. Returns a delivery
+    /// to its group if it has waited too long.
     func heldDeliveriesAreDue(_ turn: inout Turn) {
         var positions: [Origin: UInt64] = [:]
         for origin in heldDeliveries.origins { positions[origin] = context.ledger.registryPosition(of: origin) }
@@ -62,7 +63,8 @@ final class GroupMemberHandler {
         memberships.leave(name, participant, &turn)
     }
 
-    /// Declines the held deliveries of a queue group member in the topic `name`, or in all topics if `name` is nil.
+    /// Takes the deliveries that are on hold for a member, and returns them to their queue groups. Pass a topic `name`
+    /// to limit this to one topic.
     ///
     /// Call this before the member leaves. Otherwise, the group would assume that the member has received these
     /// messages.
@@ -114,8 +116,7 @@ final class GroupMemberHandler {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].name == work.session, !context.sessions[sessionIndex].isCongested,
             memberships.accepts(work), let message = work.item.record.message,
-            // Compare the generations. If the topic was deleted and created again, this loop may still have the old
-            // topic.
+            // If the topic was deleted and created again, this loop may still have the old one.
             let topic = context.topics.index(of: name),
             context.topics[topic].definition.generation == message.generation
         else {

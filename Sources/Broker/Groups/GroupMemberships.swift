@@ -43,8 +43,8 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Checks whether a connection can join a queue group. Each membership needs a presence entry, so the presence
-    /// limits apply. Returns nil if there is room, or if the connection is already in a group on this topic.
+    /// Checks the presence limits, because joining a queue group takes one presence entry. Returns nil if the
+    /// connection may join.
     ///
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -67,8 +67,8 @@ package struct GroupMemberships {
             clients[connection]!.groups[topic]!.announcement = announcement
             clients[connection]!.groups[topic]!.ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
-            // If the connection was in another group on this topic, forget its unacknowledged messages. That group
-            // gives them to other members.
+            // The connection may be switching from another group on this topic. Forget its unacknowledged messages,
+            // because the old group gives them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[connection]!.groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
@@ -133,11 +133,11 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns a cursor update to send to a group member before its next message. The update moves the member's cursor
-    /// past earlier messages that went to other members.
+    /// Returns a cursor update that moves a member past the messages that went to other members. Send it before the
+    /// member's next message, which is at `offset` in `partition`.
     ///
-    /// - Parameter unseen: the offsets that have not been reported to the member yet. The next message is at `offset`
-    ///   in `partition`. After the call, `unseen` contains only the later offsets of that partition.
+    /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes the offsets that
+    ///   it reports.
     package mutating func reportPassedOffsets(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName

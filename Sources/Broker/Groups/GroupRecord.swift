@@ -1,11 +1,10 @@
 import JSON
 import Model
 
-/// The progress of a group with acknowledgements, as stored in the topic `$groups`.
+/// The progress of a queue group that uses acknowledgements, as stored in the topic `$groups`.
 ///
-/// A message is *settled* once it has been acknowledged or abandoned. Each node records the settled messages of the
-/// partitions that it dispatches. It also merges the records of the other nodes, so a message that is settled on one
-/// node becomes settled on all.
+/// A message is *settled* once it has been acknowledged or abandoned. Each node records the messages that it has
+/// settled, and merges in the records of the other nodes.
 ///
 /// Records are stored as JSON, so that people can read them:
 /// `{"topic","group","user","generation","start","done","settled"}`. Cursors and ranges are in their compact text form.
@@ -15,14 +14,13 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. The record of an active group is written again long before this limit would
-    /// drop the previous copy.
+    /// How many messages `$groups` keeps. An active group rewrites its record long before this limit would delete it.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
     package let generation: UInt32
-    /// The user who created the group. The group counts towards this user's limit on groups. Nil if an older version of
-    /// Roost wrote the record.
+    /// The user who created the group, and whose group limit it counts towards. Older versions of Roost did not store
+    /// the user.
     var user: String?
     /// Where the group started. Earlier messages never belonged to the group.
     package var start: Cursor
@@ -44,10 +42,8 @@ package struct GroupRecord: Equatable {
         self.done = done
     }
 
-    /// Decodes a group's record from a message in the topic `$groups`. Returns nil if the payload is malformed.
-    ///
-    /// Also returns nil if the name of the group's topic is too long. The group's dead-letter topic is named
-    /// `$dead/<topic>`, and that name must also fit the length limit for topic names.
+    /// Decodes a group's record from a message in the topic `$groups`. Returns nil if the payload is malformed, or if
+    /// the topic's name is too long to form the dead-letter topic name `$dead/<topic>`.
     init?(_ payload: [UInt8]) {
         guard let view = try? JSONView(parsing: payload), let name = view["topic"]?.string,
             let topic = try? TopicName(name), topic.deadLetters != nil, let group = view["group"]?.string,
@@ -106,10 +102,9 @@ package struct GroupRecord: Equatable {
     /// message counts as acknowledged or abandoned if either record says so.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // `done` covers only the messages after a record's own `start`. Suppose that one record starts after offset 10
-        // and the other after offset 20. If the second record's `done` is 25, only offsets 21 to 25 are settled. But in
-        // the merged record, which starts after 10, the same `done` would also cover 11 to 20. So first convert each
-        // record's `done` to explicit ranges.
+        // `done` covers only the messages after the record's own `start`, so convert it to explicit ranges before
+        // `start` changes. For example, `start` 20 and `done` 25 mean offsets 21 to 25. If the merge lowered `start` to
+        // 10, offsets 11 to 20 would wrongly count as done.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -127,7 +122,7 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// Moves the progress in the given partitions from `done` to `settled`, as one range from `start` to `done`.
+    /// For the given partitions, replaces `done` with the equivalent range in `settled`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
@@ -165,8 +160,8 @@ struct KnownGroup {
     let sequence: UInt64
     /// Whether this node wrote the first record.
     let isOwn: Bool
-    /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived. The difference from the current
-    /// value tells how many records have arrived in `$groups` since then.
+    /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived. Used to tell how soon the
+    /// retention limit of `$groups` will delete that record.
     var mark: UInt64
     /// When the group last had members. The initial value is the time when the group's first record arrived.
     var lastUsed: MonotonicTime

@@ -1,17 +1,17 @@
 import Model
 
-/// The records of all groups with acknowledgements, as merged from `$groups`.
+/// The stored progress of all queue groups that use acknowledgements, as read from `$groups`.
 ///
-/// Every such group uses memory on each node, even if it has no members. A group therefore expires unless its record is
-/// renewed, that is, written to `$groups` again. This type tracks expiry and renewal, and enforces the limits on groups
-/// per user.
+/// A group uses memory on every node, even if it has no members. To free that memory, a group expires unless its record
+/// is regularly written to `$groups` again (*renewed*). This type tracks expiry and renewal, and limits the number of
+/// groups per user.
 package struct GroupRecords {
     /// The result of merging a record from `$groups`.
     package enum Change {
         /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
         case none
-        /// The record named a group that had expired, so that group was removed. No new group took its place, because
-        /// there are too many groups.
+        /// An expired group with the same name was removed. The record did not create a new group, because there are
+        /// too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -34,7 +34,6 @@ package struct GroupRecords {
         self.origin = origin
     }
 
-    /// The number of groups.
     package var count: Int { known.count }
 
     /// All groups, sorted.
@@ -52,7 +51,7 @@ package struct GroupRecords {
         known[key]?.record.isSettled(offset, of: partition) == true
     }
 
-    /// Why a user may not create another group on a topic; nil if the user may, or if the group exists.
+    /// Checks whether a user may create a group. Returns nil if the user may, or if the group already exists.
     func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
         known[key] == nil
             ? known.refusal(of: key.topic, to: user, isManager: isManager, isAdmin: isAdmin, within: settings) : nil
@@ -60,8 +59,8 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a record that has arrived in `$groups`. Each new record brings older ones closer to being dropped by the
-    /// retention limit. Returns true if it is time to check which of them must be written again.
+    /// Counts a record that has arrived in `$groups`. That topic keeps a limited number of records, so new ones push
+    /// out old ones. Returns true if it is time to look for old records that must be written again.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groupRefresh / 10) == 0 else { return false }
@@ -101,7 +100,6 @@ package struct GroupRecords {
 
     // MARK: Expiry
 
-    /// Removes a group.
     mutating func remove(_ key: GroupKey) { known[key] = nil }
 
     /// Removes the groups of a deleted topic.
@@ -126,8 +124,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept after its record was last written. An unused group, which has never acknowledged or
-    /// abandoned a message, is kept for a shorter time. Groups that the topic's owner created always get the full time.
+    /// How long a group is kept after its record was last written. A group that has never acknowledged or abandoned a
+    /// message expires sooner, unless the topic's owner created it.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
@@ -160,11 +158,10 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns those of `keys` whose records must now be written to `$groups` again. This keeps a group from expiring,
-    /// and keeps the retention limit of `$groups` from dropping the group's last record. The result is empty if no
-    /// renewal check is due.
+    /// Returns the groups among `keys` whose records must now be written to `$groups` again, because the record would
+    /// otherwise expire or be pushed out by newer records. Groups that have long had no members are left out.
     ///
-    /// Groups that have had no members for a long time are left out.
+    /// Returns an empty array if no renewal check is due.
     package mutating func dueRenewals(
         of keys: some Collection<GroupKey>, _ members: GroupMembers, _ topics: Topics, at now: Now
     ) -> [GroupKey] {
@@ -213,7 +210,6 @@ struct GroupRecordReader {
     /// Notes that the requested page has arrived, or that the read has failed.
     mutating func endRead() { read = nil }
 
-    /// Moves the read position past `page`.
     mutating func advance(past page: TopicPage) { (cursor, after) = (page.cursor, max(after, page.reached)) }
 
     mutating func markAtEnd() { isFinished = true }

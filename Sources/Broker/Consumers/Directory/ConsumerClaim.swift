@@ -2,12 +2,12 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes.
 ///
-/// A node makes a claim before it opens a consumer, and before it cleans up a consumer that a failed node has left
-/// behind. Every acknowledged write is stored on a majority of the replicas, and any two majorities overlap. So once a
-/// majority has answered, the answers include the last acknowledged write.
+/// A node makes a claim before it opens a consumer or cleans up after a failed node. Every acknowledged write is stored
+/// on a majority of the replicas, and any two majorities overlap. So the answers of a majority include the last
+/// acknowledged write.
 ///
-/// That argument does not hold if the cluster has more members than replicas. For example, a write may be on only 2 of
-/// 5 nodes. A claim misses that write if neither of the two answers.
+/// This guarantee does not hold if the cluster has more nodes than replicas. For example, if a write is on only 2 of 5
+/// nodes, the other 3 form a majority that has not seen it.
 struct ConsumerClaim {
     /// How often a claim retries the nodes that it could not reach.
     static let retry: Duration = .milliseconds(250)

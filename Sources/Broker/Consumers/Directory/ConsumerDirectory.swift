@@ -1,32 +1,28 @@
 import Model
 
-/// Decides who holds each consumer, stores the consumers' records, and publishes their will messages. The *holder* of a
-/// consumer is the connection that has opened it. One event loop of each node runs the directory.
+/// Decides which connection holds each consumer, stores the consumers' records, and publishes their will messages. One
+/// event loop of each node runs the directory.
 ///
-/// To open a consumer, the directory asks all reachable nodes for the consumer's record (``ConsumerClaim``). If one of
-/// these nodes has the consumer open, it takes the consumer away from the holder, and then answers with the up-to-date
+/// To open a consumer, node A asks all reachable nodes for the consumer's record (``ConsumerClaim``). If a connection
+/// on node B holds the consumer, node B first takes it away from that connection. Then it answers with the up-to-date
 /// record.
 ///
-/// If a client lacks the rights for a consumer (``ConsumerRights``), the directory leaves that consumer untouched and
-/// redirects the client to a separate consumer. If it refused the client instead, an MQTT client that has lost some
-/// rights could no longer connect with its client id.
+/// A client that lacks the rights for a consumer (``ConsumerRights``) gets a separate consumer instead of an error.
+/// This lets an MQTT client keep its client id after it has lost some rights.
 package struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// Opening a consumer raises the *term* of its record by at least this amount. The term is a version number: the
-    /// record with the highest term wins. A cleanup raises the term by at most 1. So if one node opens a consumer while
-    /// another node cleans it up, the opening node wins.
+    /// Opening a consumer raises the version number (*term*) of its record by at least this amount, but a cleanup
+    /// raises it by at most 1. The highest version wins, so opening a consumer overrides a concurrent cleanup.
     private static let termStep: UInt64 = 256
-    /// The maximum number of waiting inquiries from other nodes, per consumer. Further inquiries are rejected at once,
-    /// with an answer that has `isTaken` set.
+    /// How many inquiries from other nodes may wait for one consumer's record. Further inquiries are rejected at once.
     private static let inquiryLimit = 64
-    /// The maximum ``WriteBudget`` debt, measured as the time needed to pay it off. A user with a larger debt cannot
-    /// create stored consumers.
+    /// A user cannot create stored consumers while paying off their ``WriteBudget`` debt would take longer than this.
     ///
-    /// Creating a consumer is cheap, but closing it later can write a large record. The node cannot refuse the close,
-    /// so it refuses the creation.
+    /// Creating a consumer is cheap, but closing it can write a large record. A close cannot be refused, so the limit
+    /// applies to creation.
     private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
@@ -40,11 +36,11 @@ package struct ConsumerDirectory {
     /// Inquiries from other nodes that cannot be answered yet. They wait until the table `$consumers` is loaded and no
     /// connection on this node holds the consumer.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
-    /// The users who have connected members in each group.
+    /// For each group, the users who are currently connected as members.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
-    /// The budget for opening and closing consumers. Saves have a separate budget, so that a user's busy consumers do
-    /// not keep the user's other clients from reconnecting.
+    /// The write budget for opening and closing consumers. It is separate from the budget for saves, so that frequent
+    /// saves cannot keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
     /// Pending writes. When a write is replicated, the consumer's holder must be notified.
@@ -53,7 +49,8 @@ package struct ConsumerDirectory {
     private struct Holder {
         let address: ConsumerAddress
         let isAdmin: Bool
-        /// The consumer's latest record. Its status is `ended` if the consumer needs no storage.
+        /// The consumer's latest record. A consumer that does not need to be stored has the status `ended` even while
+        /// it is open.
         var record: ConsumerRecord
     }
 
@@ -64,8 +61,8 @@ package struct ConsumerDirectory {
         loader = ConsumerTableLoader(settings: settings)
     }
 
-    /// Returns the directory's new writes. Call this after each input to the directory. When one of the writes is
-    /// replicated, the shard must notify the consumer at `holder`.
+    /// Returns the writes that the directory has made since the last call. Call this after each input to the directory.
+    /// Once a write is replicated, the caller must notify its `holder`.
     package mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
@@ -115,8 +112,8 @@ package struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can make this node write a row, which the shard must then deliver. The shard delivers such writes
-        // whenever a timer of the directory fires, so make the review timer fire soon.
+        // The merge may have written a row. The shard picks up such writes when one of the directory's timers fires, so
+        // make a timer fire soon.
         reviews.wakeSoon(&turn)
     }
 
@@ -125,12 +122,11 @@ package struct ConsumerDirectory {
 
     // MARK: Rights
 
-    /// Records the new rights of the connection that holds a consumer. If the connection has lost any rights, the
-    /// record keeps the old rights, because the consumer's subscriptions may need them.
+    /// Updates a consumer's record after its connection has gained rights. If the connection has lost any right, the
+    /// record stays unchanged, because the consumer's subscriptions may need that right.
     ///
-    /// The rights of a separate consumer (``ConsumerRights/separateKey(for:)``) never change. The directory redirects
-    /// clients to that consumer only if they have exactly the rights that it was created with. Raising its rights would
-    /// lock all of those clients out.
+    /// Does nothing for a separate consumer (``ConsumerRights/separateKey(for:)``). All clients of such a consumer have
+    /// its original rights, so requiring more would lock them out.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -143,8 +139,8 @@ package struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether a client must be redirected to a separate consumer. This is the case if a separate consumer for the
-    /// client's rights already exists, or if the client may not open the consumer that `record` describes.
+    /// Whether a client must use a separate consumer instead of the one that it asked for. True if the client lacks the
+    /// rights for `record`, or if it already has a separate consumer.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {
@@ -161,7 +157,7 @@ package struct ConsumerDirectory {
         turn.send(.redirected(to: separate, request), to: request.address)
     }
 
-    /// Handles another node's answer that a client may not take over a consumer.
+    /// Handles a refusal from another node: the client lacks the rights to take over the consumer.
     mutating func denied(_ key: ConsumerKey, number: UInt64, _ turn: inout Turn) {
         guard claims[key]?.inquiry.number == number, let request = claims[key]?.request else { return }
         endClaim(key, &turn)
@@ -190,7 +186,7 @@ package struct ConsumerDirectory {
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // If the client already has a separate consumer, it will be redirected there. It is charged after the redirect.
+        // A request that will be redirected to another consumer is charged after the redirect.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -256,11 +252,10 @@ package struct ConsumerDirectory {
         return try table.write(holder.record).get()
     }
 
-    /// Returns why there is no room for a record; nil if there is room.
+    /// Checks that a record fits within the storage quotas. Returns nil if it does.
     ///
-    /// A group's record counts towards the quota of one user. If that quota is full, the record is charged to another
-    /// user in the group. Without this fallback, one user with a full quota could keep the group from starting or
-    /// saving.
+    /// A group's record is charged to one of the group's users. If that user's quota is full, the method picks another
+    /// user, so that one full quota cannot block the whole group.
     private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
         guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
         var moved = record
@@ -286,8 +281,8 @@ package struct ConsumerDirectory {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
-        // The other node may want to clean up a consumer that a live node still manages. This can happen if the other
-        // node has just started and does not know all live nodes yet.
+        // A node that has just started does not know all live nodes yet. It may therefore try to clean up a consumer
+        // that only looks abandoned.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -325,8 +320,8 @@ package struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    /// Answers the other nodes that are waiting for a consumer's record, and completes this node's own attempt to open
-    /// or clean up the consumer. Does nothing while a connection on this node holds the consumer.
+    /// Once no connection on this node holds the consumer, resumes the work that was waiting for it: inquiries from
+    /// other nodes, and this node's own attempt to open or clean up the consumer.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
         for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
@@ -334,8 +329,8 @@ package struct ConsumerDirectory {
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
-        // Reading or storing the consumer's position needs a majority of the nodes. A consumer that does neither can be
-        // opened even on the minority side of a network partition.
+        // A majority of the nodes is needed only to load or save the consumer's position. Other consumers can be opened
+        // even on the minority side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
         guard hasMajority || !needsMajority else {
             guard claim.isOverdue(at: turn.now.monotonic) else { return }

@@ -22,8 +22,8 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Orders the records of a consumer. The *term* is a number that increases each time a connection opens the
-    /// consumer. A late write for an earlier connection has a lower term, so it has no effect.
+    /// Orders the records of a consumer. `term` increases each time a connection opens the consumer, so a late write
+    /// from an earlier connection has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -56,9 +56,10 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     var will: StoredWill?
     var snapshot = ConsumerSnapshot()
-    /// The rights of the connection that last held the consumer. Nil if the consumer belongs to a group, or if an
-    /// earlier build wrote the record. The rights are encoded after all other fields, so that earlier builds ignore
-    /// them.
+    /// The rights of the connection that last held the consumer. Missing for groups, and in records from older versions
+    /// of Roost.
+    ///
+    /// This field is encoded last, so that older versions can ignore it.
     var rights: ConsumerRights?
 
     /// The approximate size in bytes.
@@ -92,7 +93,8 @@ package struct StoredWill: Sendable {
     /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration
-    /// The topic's generation at the time when the permission to publish was checked.
+    /// The generation of the topic that the client was permitted to publish to. The will is not published to a later
+    /// topic with the same name.
     let generation: UInt32
 
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.

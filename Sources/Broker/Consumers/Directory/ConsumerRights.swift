@@ -1,13 +1,13 @@
 import Model
 
-/// The `topics` claim of a client that opens a consumer.
+/// The `topics` claim in the token of a client that opens a consumer.
 ///
-/// A user can give a less trusted device or program a token whose `topics` claim restricts its rights. Such a token
-/// must not be able to read, take over or discard the user's other consumers. So each consumer remembers the claim of
-/// the last connection that held it.
+/// A user can give a less trusted device a token with a restrictive `topics` claim. That device must not be able to
+/// read, take over or discard the user's other consumers. To enforce this, each consumer remembers the claim of the
+/// last connection that held it.
 ///
-/// A consumer does not remember the user's roles and groups. If it did, removing a role from the user would lock all of
-/// the user's clients out of their consumers and the messages that wait there.
+/// The user's roles and groups are deliberately left out. Otherwise, removing a role would lock all of the user's
+/// clients out of their consumers.
 ///
 /// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
 /// is usually enough.
@@ -27,11 +27,11 @@ package struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// A client that has all rights of the consumer's last connection may always do so. A client with fewer rights
-    /// needs the rights for every subscription of the consumer, and for its will message. If the consumer has no
-    /// subscriptions, a client with fewer rights may not open it.
+    /// Always true if the client has all the rights of the consumer's last connection. Any other client needs
+    /// permission for all of the consumer's subscriptions and for its will message, and there must be at least one
+    /// subscription.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
-        // Records of earlier builds contain no rights.
+        // Older versions of Roost did not store rights in the record.
         guard let rights = record.rights, !includes(rights) else { return true }
         guard let own = claim(),
             let subscriptions = ConsumerProgress.subscriptions(
@@ -47,10 +47,10 @@ package struct ConsumerRights: Equatable, Sendable {
             && allows(.write, record.will.map { [TopicFilter($0.draft.topic)] } ?? [])
     }
 
-    /// Returns the key of the separate consumer that a client gets if it may not open the consumer `key`. Only clients
-    /// with exactly these rights use the separate consumer.
+    /// A client that may not open the consumer `key` gets a separate consumer instead. Returns the key of that
+    /// consumer, which is different for each set of rights.
     ///
-    /// Returns nil if `key` identifies a group, or already identifies a separate consumer.
+    /// Returns nil if `key` is the key of a group or of a separate consumer.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
         // This byte never occurs in UTF-8, so no client can choose the resulting name.
         let separator: UInt8 = 0xFF
@@ -65,7 +65,7 @@ extension ConsumerRights {
     init(of principal: Principal) {
         var writer = ByteWriter()
         for filters in principal.narrowing.map({ [$0.read, $0.write, $0.consume] }) ?? [] {
-            // An identity provider may list the same filters in a different order in each token.
+            // Sort the filters, because an identity provider may list them in a different order in each token.
             writer.list(filters.sorted()) { $0.string($1.text) }
         }
         encoded = writer.bytes

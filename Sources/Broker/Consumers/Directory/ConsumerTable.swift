@@ -26,9 +26,8 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// The consumers that have changed since the last call of ``drainChangedKeys()``. The list also contains the groups
-    /// that these consumers subscribe to, because ``isReferenced(_:)`` may now give a different result for those
-    /// groups.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. Their groups are included,
+    /// because a group may have gained or lost a subscriber.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {
@@ -82,12 +81,11 @@ struct ConsumerTable {
         write(record, to: ownRow(of: record.key) ?? unusedRow())
     }
 
-    /// The time from which this node may clear its row for a consumer; nil if it has no such row, or still needs the
-    /// row.
+    /// The earliest time at which this node may delete its copy of a consumer's record; nil if it has no copy or still
+    /// needs it.
     ///
-    /// The record of an ended consumer acts as a tombstone: it keeps older records from taking effect again. The
-    /// tombstone is needed as long as another row holds an older record. It is also kept for at least `grace`, because
-    /// an older record may still arrive from a peer.
+    /// The record of an ended consumer is a tombstone, and must stay while any older record exists. It also stays for
+    /// at least `grace`, because an older record may still arrive from a peer.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
@@ -124,11 +122,11 @@ struct ConsumerTable {
 
     // MARK: Merging
 
-    /// Applies the newest version of a row. Either another node wrote that version, or this node did before it
-    /// restarted.
+    /// Applies the newest version of a row. The version comes from another node, or from this node before its last
+    /// restart.
     mutating func merge(row: String, value: [UInt8]) {
-        // Before a crash, this node may have sent a version of the row to a peer without storing it on its own disk.
-        // The peer now sends that old version back. It must not replace what this node has written since the restart.
+        // A peer can send back a version that this node wrote before a crash and then lost. That old version must not
+        // replace what this node has written since the restart.
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {

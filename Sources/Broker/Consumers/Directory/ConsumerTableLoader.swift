@@ -5,8 +5,8 @@ struct ConsumerTableLoader {
     private let settings: ShardSettings
     private var cursor = Cursor()
     private var after: UInt64 = 0
-    /// For each row, the rank of the newest version seen so far. A newer version has a higher rank. New writes keep
-    /// arriving while the log is read, so the log can return an older version after a newer one has arrived.
+    /// The rank of the newest version seen so far for each row. Live writes keep arriving while the log is read, so
+    /// versions can arrive out of order.
     private var ranks: [String: RowRank] = [:]
     private(set) var isFinished = false
 

@@ -1,12 +1,12 @@
 import Model
 
-/// The consumers whose records the directory must review, now or later. The work is spread over several iterations of
-/// the event loop, because a failed node can leave many consumers behind.
+/// The consumers that the directory must check for cleanup, now or later. A failed node can leave many consumers
+/// behind, so the checks are spread over several iterations of the event loop.
 package struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
-    /// If at least this many ``ConsumerClaim``s are running, the directory postpones the cleanup of consumers that a
-    /// stopped node has left behind. It tries again after 1 s.
+    /// Cleanups after a failed node wait while at least this many ``ConsumerClaim``s are running. They are retried
+    /// after 1 s.
     private static let claimLimit = 4_096
 
     private var due = ArrivalList<ConsumerKey>()

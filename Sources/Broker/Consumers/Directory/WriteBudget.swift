@@ -1,17 +1,17 @@
 import Model
 
-/// A per-user rate limit on the large consumer records that this node writes.
+/// A per-user rate limit on the large consumer records that this node writes. Without it, tiny requests could make
+/// every node store large records again and again.
 ///
-/// A tiny request can make every node store a whole record. So each user has a token bucket of bytes. A write is
-/// charged even if the bucket is empty. The user is then in *debt*, and the caller slows the user down.
+/// Each user has a token bucket of bytes. A write is charged even if the bucket is empty. The user is then in *debt*,
+/// and the caller slows the user down.
 package struct WriteBudget {
     /// The first `freeBytes` bytes of each record are not charged, so ordinary consumers are never slowed down.
     static let freeBytes = 4_096
     private static let bytesPerSecond = 4 << 20
     /// The capacity of a bucket, expressed as the time that an empty bucket needs to fill.
     private static let burst: Duration = .seconds(4)
-    /// The lowest value of `cleanupCount`. When the number of buckets reaches `cleanupCount`, the full buckets are
-    /// removed. `cleanupCount` then becomes twice the number of remaining buckets, but at least this minimum.
+    /// Full buckets are not removed from memory until there are at least this many buckets.
     private static let cleanupMinimum = 64
 
     /// When each user's bucket will be full again.

@@ -1,13 +1,14 @@
 import Model
 
-/// The members of all consumer groups in the cluster, as one event loop knows them from their announcements.
+/// One event loop's view of the members of all consumer groups in the cluster. It is built from the members'
+/// announcements.
 struct ConsumerGroups {
     private var groups: [ConsumerKey: ConsumerGroup] = [:]
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// For each member on this loop: its group, and the time when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// The members that have joined on this loop, but whose announcements have not come back yet. (An announcement goes
-    /// to all loops, including the sender.) These members already count towards the member limit.
+    /// Members that have just joined on this event loop and already count towards the member limit. A member stays here
+    /// until the loop receives its own broadcast of the join.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
     /// The groups in which each user has members. The members in `joining` count too.
@@ -83,16 +84,15 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The postponed topics, keyed by the rights of the members that may consume them (``SharingMember/rights``). A
-    /// topic can be listed under several keys. It resumes when a member with one of those keys has room for a message.
+    /// The topics that are waiting for a member to have room, indexed by ``SharingMember/rights``. When a member has
+    /// room again, its rights lead to the topics that it may consume. A topic can appear under several keys.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The postponed topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys, so it
-    /// can miss some members that may consume the topic. Without the timer, the topic could wait forever although one
-    /// of those members has room.
+    /// Waiting topics that are also retried on a timer. The index ``waiting`` has at most ``awaitedRights`` entries for
+    /// each topic, so it can miss a member that has room for the topic's messages.
     private var polled = ArrivalList<TopicName>()
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
-    /// Whether this loop runs the dispatcher, and the dispatcher's starting point has been replicated.
+    /// Whether the dispatcher runs on this event loop and its starting position has been replicated.
     private var isStarted = false
     /// Whether this loop has closed the dispatcher to save memory. See ``GroupMemory``.
     private(set) var isSuspended = false
@@ -198,7 +198,7 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// The maximum number of keys under which ``waiting`` lists one topic. Members with equal rights share a key.
+    /// The maximum number of entries for one topic in ``waiting``. Members with equal rights share one entry.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
@@ -208,9 +208,9 @@ struct ConsumerGroup {
         members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
-    /// Records that a topic must wait until a member has room. Only members that may consume the topic count.
+    /// Puts a topic on hold until a member that may consume it has room.
     ///
-    /// - Returns: whether the caller must start a timer, and then call ``removePolledTopics()``.
+    /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {
         var (seen, left) = (Set<Int>(), Self.awaitedRights)
         for member in members.values where left > 0 && seen.insert(member.rights).inserted {
@@ -230,8 +230,8 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Removes and returns the postponed topics that can continue because a member has room again. Returns at most one
-    /// topic for each key of ``waiting``, that is, for each set of members with equal rights.
+    /// Removes and returns the waiting topics for which a member now has room. Members with equal rights get at most
+    /// one topic between them per call.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

@@ -1,7 +1,7 @@
-/// Counts how much memory the dispatchers of consumer groups use on one event loop, for each user.
+/// Tracks, per user, the memory that consumer groups use on one event loop.
 ///
-/// A dispatcher's memory is charged to one of the users in its group. If that user reaches a limit, the memory is
-/// charged to another user in the group. So a user who is at a limit cannot slow down a group that has other users.
+/// Each group is charged to one of its users. When that user reaches a limit, the charge moves to another user in the
+/// group. This keeps one user's limit from slowing down the others.
 struct GroupMemory {
     /// Amounts of memory, in bytes.
     struct Usage: AdditiveArithmetic {
@@ -23,12 +23,12 @@ struct GroupMemory {
 
     /// The approximate size of a dispatcher's read position (cursor) in one topic, in bytes.
     static let positionBytes = 256
-    /// A group is *small* if its cursors use at most 1/256 of the user's memory limit for cursors. The dispatcher of a
-    /// small group is never closed to save memory. A user has fewer than 256 groups (``ConsumerLimits/groupsPerUser``),
-    /// so the user's small groups together stay below the limit.
+    /// Small groups are never closed to save memory. A group is small if its read positions use at most 1/256 of the
+    /// user's limit. A user has fewer than 256 groups (``ConsumerLimits/groupsPerUser``), so small groups alone cannot
+    /// exceed the limit.
     private static let smallGroupDivisor = 256
 
-    /// `user` is nil if no limit applies to the dispatcher.
+    /// Each dispatcher's memory use, and the user who is charged for it (nil if no limit applies).
     private var dispatchers: [ConsumerID: (user: String?, usage: Usage)] = [:]
     private var users: [String: Usage] = [:]
 
@@ -70,10 +70,10 @@ struct GroupMemory {
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close because the user who is charged for it has reached the memory limit for cursors.
+    /// Whether a dispatcher must close because its user has too much memory in read positions.
     ///
-    /// Only the cursors of the user's other dispatchers count. If this dispatcher's own cursors counted, closing it
-    /// could bring the user below the limit, and it would open again at once.
+    /// The dispatcher's own positions do not count. Otherwise, closing it could bring the user below the limit, and it
+    /// would reopen at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

@@ -19,7 +19,8 @@ final class GroupMemoryLimiter {
         )
     }
 
-    /// The users to whom a group's memory can be charged; none if an admin is a member.
+    /// The users to whom a group's memory can be charged. Empty if an admin is in the group, because such a group has
+    /// no limit.
     private func limitedUsers(of key: ConsumerKey) -> [String] {
         guard let group = consumers.groups[key], !group.hasMember(where: context.access.isAdmin) else { return [] }
         return group.counts.userNames
@@ -50,8 +51,8 @@ final class GroupMemoryLimiter {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Whether a group's dispatcher was closed to save memory, and all users in the group are still at their memory
-    /// limit for cursors.
+    /// Whether a group that was closed to save memory must stay closed. It must while all of its users are at their
+    /// memory limit for read positions.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
         let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)

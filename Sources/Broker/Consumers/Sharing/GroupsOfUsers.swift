@@ -1,10 +1,9 @@
 import Model
 
-/// The consumer groups in which each user has members, on any node.
+/// The consumer groups that each user has joined, on any node.
 ///
-/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. To bound
-/// the work that one user can cause for each topic and each message, only a limited number of the user's groups may
-/// match the same topic.
+/// Every group that matches a topic stores a position in that topic and handles each of its messages. To bound this
+/// work, only a limited number of one user's groups may match the same topic.
 struct GroupsOfUsers {
     private var members: [String: (user: String, group: ConsumerKey)] = [:]
     private var users: [String: [ConsumerKey: (pattern: Pattern, memberCount: Int)]] = [:]
@@ -34,7 +33,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Returns an upper bound for how many of `patterns` match any single topic of this filter.
+        /// Returns an upper bound on the number of `patterns` that can match the same topic. Only topics that match
+        /// this filter are considered.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -44,7 +44,7 @@ struct GroupsOfUsers {
         }
     }
 
-    /// Why a user cannot add a member to a group; nil if the user can.
+    /// Checks the user's limits on groups. Returns nil if the user may join the group.
     func refusal(of group: ConsumerKey, for user: String) -> Refusal? {
         guard let own = users[user], own[group] == nil else { return nil }
         guard own.count < ConsumerLimits.groupsPerUser else {
@@ -52,8 +52,8 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // The new group must not push any of the user's existing wildcard groups over the limit either. Otherwise, a
-        // member of such a group could not rejoin it after reconnecting.
+        // Also check the user's existing wildcard groups. If the new group pushed one of them over the limit, its
+        // members could not rejoin after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

@@ -3,8 +3,7 @@ import Model
 /// The deliveries that no member of a consumer group can take now. The group has taken them out of its queue, so that
 /// they do not block the messages of other topics.
 struct SetAsideDeliveries {
-    /// The limit on the total weight of the deliveries: 2 MiB. A delivery's weight is its size, but at least 8 KiB, so
-    /// at most 256 deliveries fit.
+    /// The maximum total size of the deliveries: 2 MiB. Each delivery counts as at least 8 KiB, so at most 256 fit.
     private static let limit = ConsumerLimits.windowBytes / 2
 
     private var topics: [TopicName: (ids: [PendingDelivery.ID], weight: Int)] = [:]
@@ -19,13 +18,13 @@ struct SetAsideDeliveries {
 
     func contains(_ topic: TopicName) -> Bool { count > 0 && topics[topic] != nil }
 
-    /// The deliveries of a topic; those of all topics if `topic` is nil.
+    /// The deliveries of a topic. Pass nil for all topics.
     func ids(of topic: TopicName?) -> [PendingDelivery.ID] {
         topic.map { topics[$0]?.ids ?? [] } ?? topics.values.flatMap(\.ids)
     }
 
-    /// The topic whose deliveries have the largest total weight. A topic is considered only if at least one of its
-    /// deliveries satisfies `isIncluded`.
+    /// Returns the topic whose deliveries take the most space. Skips topics in which no delivery satisfies
+    /// `isIncluded`.
     func largest(containing isIncluded: (PendingDelivery.ID) -> Bool) -> TopicName? {
         topics.filter { $0.value.ids.contains(where: isIncluded) }
             .max { ($0.value.weight, $0.value.ids[0].serial) < ($1.value.weight, $1.value.ids[0].serial) }?.key
@@ -50,7 +49,7 @@ struct SetAsideDeliveries {
         return true
     }
 
-    /// Removes and returns the deliveries of a topic; those of all topics if `topic` is nil.
+    /// Removes and returns the deliveries of a topic. Pass nil for all topics.
     mutating func removeAll(of topic: TopicName?) -> [PendingDelivery.ID] {
         let ids = ids(of: topic)
         count -= ids.count

@@ -14,7 +14,8 @@ final class SharingHandler {
         self.consumerSender = consumerSender
     }
 
-    /// Why a consumer cannot join the group of a subscription; nil if it can, or if there is no group.
+    /// Checks whether a consumer may join the group that a subscription names. Returns nil if it may, or if the
+    /// subscription names no group.
     func membershipRefusal(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> Refusal? {
         guard let name = id.group, consumer.subscriptions[id] == nil, let member = member(id, of: consumer) else {
             return nil
@@ -92,7 +93,8 @@ final class SharingHandler {
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
             let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
-            // If the message has a newer generation, this loop has checked the permissions of a deleted topic.
+            // The topic may have been deleted and created again before this loop heard of it. The permission check
+            // above then applied to the old topic.
             context.topics[topic].definition.generation >= message.generation,
             // After each timeout, the group assigns an unacknowledged message again. Without this limit, the copies
             // would pile up in a member that has stopped acknowledging.

@@ -7,8 +7,8 @@ struct SharingMember {
     /// The maximum number of unacknowledged messages that the member may have from this group.
     let window: Int
     let ackTimeout: Duration
-    /// The member's permissions. The dispatcher needs them because the filter can match topics that only some members
-    /// may consume.
+    /// The member's permissions. The dispatcher checks them, because the group's filter can match topics that this
+    /// member may not consume.
     let principal: Principal
     /// When the member joined. The presence entry carries this time.
     var since = WallTime(milliseconds: 0)

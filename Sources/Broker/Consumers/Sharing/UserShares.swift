@@ -1,17 +1,16 @@
 /// Decides how many deliveries each user in a group may have in flight.
 ///
-/// Every user is guaranteed a few deliveries. So users who never acknowledge cannot block the others, even if there are
-/// many such users. For further deliveries, all users compete for room in the group's window.
+/// Every user is guaranteed a few deliveries, so users who never acknowledge cannot block the others. Beyond that
+/// minimum, all users compete for room in the group's window.
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
-    /// A user with fewer deliveries and fewer bytes in flight than this always gets another delivery, even if the
-    /// window is full.
+    /// The minimum share of each user. A user who is below both numbers gets another delivery even if the window is
+    /// full.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
-    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics, so one user
-    /// must not fill the whole window. A user gets at most half of the slots that other users do not occupy: for
-    /// example, 50 of 100.
+    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics, so each user
+    /// may take only half of the room that the others leave free.
     private let isWildcard: Bool
     private var users: [String: Share] = [:]
     private(set) var count = 0
