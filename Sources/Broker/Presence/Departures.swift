@@ -1,7 +1,6 @@
 import Model
 
-/// The announcements that members have left a topic, queued because of the rate limit. ``Presence`` keeps the queue
-/// bounded.
+/// A queue of "member has left" announcements that the rate limit has delayed. ``Presence`` keeps the queue bounded.
 struct Departures {
     private var queue: PacedQueue<PresenceKey>
     /// The keys in `queue`, by topic.

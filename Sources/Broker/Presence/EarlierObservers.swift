@@ -1,9 +1,10 @@
 import Model
 
-/// The connections that observed a topic's presence, and stayed subscribed when the topic was deleted. Only these
-/// connections may still receive the presence events of the deleted topic.
+/// Remembers the connections that were observing a topic's presence when the topic was deleted, and are still
+/// subscribed. Late presence events from the deleted topic go only to these connections.
 struct EarlierObservers {
-    /// For each observer, the first generation of the topic that it has observed.
+    /// The oldest generation of each topic that each connection has observed. A topic gets a new generation when it is
+    /// deleted and created again.
     private var generations: [TopicName: [ConnectionID: UInt32]] = [:]
 
     /// Records that a connection was observing this generation of a topic when the topic was deleted.
@@ -16,7 +17,7 @@ struct EarlierObservers {
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }
 
-    /// Whether a connection began to observe a topic in this generation or an earlier one.
+    /// Whether a connection has been observing the topic since `generation` or earlier.
     func contains(_ connection: ConnectionID, of name: TopicName, generation: UInt32) -> Bool {
         generations[name]?[connection].map { $0 <= generation } ?? false
     }

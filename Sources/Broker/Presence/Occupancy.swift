@@ -13,7 +13,8 @@ package struct Occupancy {
     /// The maximum number of topics that one connection can watch, to learn when a topic gets its first subscriber or
     /// loses its last one. Further topics are ignored.
     package static let watchLimit = 100
-    /// Counts up to this value are reported as soon as the rate limit allows. Larger ones wait for ``countDelay``.
+    /// Subscriber counts up to this value are sent as soon as the rate limit allows. Larger counts are delayed by
+    /// ``countDelay``.
     package static let immediateCountLimit = 100
     package static let countDelay: Duration = .seconds(5)
 
@@ -43,7 +44,7 @@ package struct Occupancy {
 
     // MARK: This loop's connections
 
-    /// Returns the reason why a subscription with these options cannot be added.
+    /// Checks a new subscription against the limit on presence entries. Returns nil if it is allowed.
     package func refusal(of options: OccupancyOptions, in name: TopicName, from address: AddressKey) -> Refusal? {
         // Ordinary topics may use only half of the limit. The other half is reserved for system topics, to which only
         // authorized clients can subscribe.
@@ -65,9 +66,9 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // A subscriber with `observesUsers` may also be joining the topic as a member, and joins are announced at once.
-        // Clients must learn that the topic has a subscriber before they see the first join. So in that case, the count
-        // is announced at once too.
+        // Clients must learn that a topic has a subscriber before they see a member join it. Joins are announced at
+        // once, and a subscriber with `observesUsers` may be about to join. For such a subscriber, announce the count
+        // at once too.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
@@ -125,8 +126,8 @@ package struct Occupancy {
         }
     }
 
-    /// Sends a topic's count to its observers. If the rate limit is exceeded, the topic is queued instead. When its
-    /// turn comes, the observers get the count as it is at that time.
+    /// Sends a topic's subscriber count to its observers. If the rate limit is exceeded, queues the topic and sends its
+    /// latest count later.
     package mutating func reportCount(of name: TopicName, _ turn: inout Turn) {
         if delayed.remove(name) != nil { turn.cancel(.subscriberCount(name)) }
         if countObservers[name] != nil, unreported.admit(name, &turn) { sendCount(of: name, &turn) }

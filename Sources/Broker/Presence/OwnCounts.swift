@@ -2,14 +2,14 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. If a topic's count
-/// goes from 0 to 1 and back to 0 while it waits, the topic leaves the queue without an announcement. This bounds the
-/// queue: every queued topic either has subscribers now, or has a previously announced count that needs updating.
+/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. A new topic that
+/// loses all its subscribers while it waits is dropped from the queue. So clients cannot grow the queue by subscribing
+/// and unsubscribing.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]
     private var waiting: PacedQueue<TopicName>
-    /// The queued topics that are new to the other nodes: those nodes hold no count for them from this loop.
+    /// The queued topics for which the other nodes hold no subscriber count from this event loop.
     private var unannounced: Set<TopicName> = []
 
     init(_ work: PacedWork, at location: ShardLocation) {

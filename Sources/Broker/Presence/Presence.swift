@@ -30,9 +30,10 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
-    /// The members that have left, but whose departure the rate limit has delayed. Other loops still list these
-    /// members. To keep those lists from growing, each join also announces one waiting departure at once. For example,
-    /// if this loop never has more than 100 members at a time, no loop lists more than 100 of them.
+    /// The "member has left" announcements that the rate limit has delayed.
+    ///
+    /// Until a departure is announced, the other event loops still list the member. To keep their lists from growing,
+    /// each new join releases one departure from this queue at once.
     private var departures: Departures
     private var occupancy: Occupancy
 
@@ -91,8 +92,9 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // If this connection's departure from the topic is still waiting, announce it before the new join. Otherwise,
-        // announce the oldest waiting departure (see `departures`).
+        // Each join releases one delayed "member has left" announcement, so that the queue stays bounded. If this
+        // connection has one queued for the topic, release that one, because it must precede the join. Otherwise,
+        // release the oldest.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -178,8 +180,8 @@ package struct Presence {
         }
     }
 
-    /// Keeps a subscription's presence when its topic is deleted. Call it for each subscription that stays active to
-    /// wait for a new topic with the same name.
+    /// Keeps a subscription's presence when its topic is deleted. Call it for each subscription that outlives the topic
+    /// and waits for it to be created again.
     mutating func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         let (name, connection) = (topic.name, participant.connection)
         if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
@@ -188,9 +190,10 @@ package struct Presence {
         moveMember(participant, of: name, to: nil, &turn)
     }
 
-    /// Moves a member's entry to another generation of its topic. Does nothing if the connection is not a member.
+    /// Records which generation of a topic a member belongs to. The generation changes when the topic is deleted and
+    /// created again. Does nothing if the connection is not a member.
     ///
-    /// - Parameter generation: nil if the member waits for the topic to be created.
+    /// - Parameter generation: nil if the topic does not exist at the moment.
     mutating func moveMember(
         _ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn
     ) {
@@ -230,7 +233,8 @@ package struct Presence {
         for connection in observers { turn.emit(.notify(connection, .presence(event))) }
     }
 
-    /// Sends the member count of a topic that has too many members to report individually.
+    /// Sends a topic's member count to its observers. In a large topic, the count replaces individual join and leave
+    /// events.
     package mutating func countIsDue(_ name: TopicName, _ turn: inout Turn) {
         guard let count = owedCounts.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
@@ -348,7 +352,8 @@ package struct Presence {
         turn.emit(.announce([.remove(PresenceKey(.typing, in: name, connection: typist.session))]))
     }
 
-    /// Clears the typing indicator if the user has sent no typing notification for ``ShardSettings/typingLimit``.
+    /// Clears the typing indicator if ``ShardSettings/typingLimit`` has passed since the user's last typing
+    /// notification.
     package mutating func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
         guard let last = typists[connection]?.topics[name] else { return }
         let end = last + settings.typingLimit
@@ -356,18 +361,17 @@ package struct Presence {
         stopTyping(name, connection, &turn)
     }
 
-    /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once. Call it after
-    /// the topic's subscriptions have ended.
+    /// Clears all typing indicators in a deleted topic, and sends its queued "member has left" announcements at once.
+    /// Call it after the topic's subscriptions have ended.
     ///
-    /// Older nodes cannot tell whether a presence entry belongs to the deleted topic or to a new one with the same
-    /// name. If the departures were delayed, those nodes would show the old members and their states to the creator of
-    /// the new topic.
+    /// The announcements must not wait, because someone may create a new topic with the same name. Nodes that run an
+    /// older version cannot tell the two topics apart, and would show the old members in the new topic.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)
     }
 
-    /// Announces the waiting departures from a topic at once, regardless of the rate limit.
+    /// Sends a topic's queued "member has left" announcements at once, regardless of the rate limit.
     mutating func announceDepartures(from name: TopicName, _ turn: inout Turn) {
         for key in departures.removeAll(in: name) { turn.emit(.announce([.remove(key)])) }
     }

@@ -47,8 +47,8 @@ final class PresenceHandler {
         turn.answer(.typingNoted(name), connection, reference)
     }
 
-    /// Whether an event belongs to another topic with the same name. The topic can be replaced while the event waits in
-    /// this loop's queue.
+    /// Whether an event is for a different topic that has the same name. This happens if the topic is deleted and
+    /// created again while the event is queued.
     private func isOfOtherGeneration(_ event: PresenceEvent) -> Bool {
         event.entry.isOfOtherGeneration(than: context.topics[event.key.scope.topic]?.definition.generation)
     }
@@ -72,7 +72,7 @@ final class PresenceHandler {
             authorizer.isWaiting(sessionIndex, for: name)
                 || authorizer.authorize(.read, name, reference, sessionIndex, &turn) != nil
         else { return }
-        // The answer can be large, so it is queued like a page of history.
+        // The answer can be large, so the request waits in the session's read queue, like a history request.
         context.sessions[sessionIndex].deferReply()
         context.sessions[sessionIndex].reads.enqueue(.presence(reference, name), bytes: reference.pendingBytes)
         reads.startReads(sessionIndex, &turn)
@@ -106,8 +106,8 @@ final class PresenceHandler {
         context.sessions[sessionIndex].completeDeferredReply()
         context.sessions[sessionIndex].reads.readEnded()
         let checked = authorizer.permitted(result, of: name, generation: nil, sessionIndex, &turn)
-        // A session that has subscribed to a topic that does not exist yet may still list the topic's members. For such
-        // a session, ignore `checked`, which would refuse the unknown topic.
+        // `checked` is a refusal if the topic does not exist. Ignore it if the session is subscribed and waiting for
+        // the topic to be created: such a session may list the members.
         switch authorizer.isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list):
             let current = list.limited(to: context.topics[name]?.definition.generation)
@@ -169,7 +169,7 @@ final class PresenceHandler {
         presence.retainAfterDeletion(of: topic, participant, &turn)
     }
 
-    /// Moves a member's entry to another generation of its topic.
+    /// Records which generation of a topic a member belongs to.
     func moveMember(_ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn) {
         presence.moveMember(participant, of: name, to: generation, &turn)
     }
@@ -193,7 +193,7 @@ final class PresenceHandler {
         presence.refusal(of: options, for: filter, from: address)
     }
 
-    /// Applies a change of a subscription's options.
+    /// Updates subscriber counts and their observers after a subscription's options have changed.
     func changeOccupancy(
         _ filter: TopicFilter, of connection: ConnectionID, at address: AddressKey, from old: OccupancyOptions,
         to new: OccupancyOptions, _ turn: inout Turn
@@ -221,15 +221,16 @@ final class PresenceHandler {
         presence.stopTyping(name, connection, &turn)
     }
 
-    /// Clears the typing indicator if the user has sent no typing notification for ``ShardSettings/typingLimit``.
+    /// Clears the typing indicator if ``ShardSettings/typingLimit`` has passed since the user's last typing
+    /// notification.
     func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
         presence.typingIsDue(connection, name, &turn)
     }
 
-    /// Clears all typing indicators in a deleted topic, and announces its waiting departures at once.
+    /// Clears all typing indicators in a deleted topic, and sends its queued "member has left" announcements at once.
     func topicEnded(_ name: TopicName, _ turn: inout Turn) { presence.topicEnded(name, &turn) }
 
-    /// Announces the waiting departures from a topic at once, regardless of the rate limit.
+    /// Sends a topic's queued "member has left" announcements at once, regardless of the rate limit.
     func announceDepartures(from name: TopicName, _ turn: inout Turn) { presence.announceDepartures(from: name, &turn) }
 
     /// Clears the typing indicators of a closing connection, and its list of watched topics.

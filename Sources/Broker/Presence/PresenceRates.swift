@@ -18,7 +18,8 @@ struct PresenceRates {
     private var counts: [Client: Counts] = [:]
     private var secondEnds = MonotonicTime.zero
 
-    /// Whom the limits apply to. All connections of a user share the limits, so that reconnecting does not reset them.
+    /// The key under which presence changes are counted. All connections of a user share one key, so that reconnecting
+    /// does not reset the limits.
     private enum Client: Hashable {
         case user(String)
         case anonymous(session: String)
@@ -38,7 +39,7 @@ struct PresenceRates {
         }
     }
 
-    /// Whether the client is below both limits.
+    /// Whether the client is below both the per-topic limit and the overall limit.
     func allows(_ participant: Participant, in name: TopicName, at now: MonotonicTime) -> Bool {
         guard now < secondEnds, let own = counts[Client(participant)] else { return true }
         return own.total < Self.totalLimit && own.topics[name, default: 0] < Self.topicLimit

@@ -49,12 +49,15 @@ final class Deliverer: RecordDeliverer {
     /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
     private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
 
-    /// Empties the mailbox, and delivers as many of its records as fit into this step. Does nothing if the shard is
-    /// behind, because the loop then continues the delivery anyway. So the caller cannot rely on seeing a record.
+    /// Takes all records from the mailbox, and delivers as many as the work limit of one step allows. Some records may
+    /// still be undelivered on return.
+    ///
+    /// Does nothing if a delivery is already in progress (`isBehind`). The event loop continues that delivery by
+    /// itself.
     func deliverPending(_ turn: inout Turn) { if !isBehind { startDelivery(of: context.ledger.drainMailbox(), &turn) } }
 
-    /// Delivers as many records as fit into this step. The shard must not be behind, and `batch` must be all that was
-    /// in the mailbox.
+    /// Starts to deliver `batch`, and stops at the work limit of one step. `batch` must hold everything that was in the
+    /// mailbox, and `isBehind` must be false.
     private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
         backlog.fill(with: (batch, false))
         deliverBacklog(upTo: backlog.receiversPerStep, &turn)
@@ -63,14 +66,14 @@ final class Deliverer: RecordDeliverer {
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { deliverAll(through: context.ledger.drainMailbox(), &turn) }
 
-    /// Delivers the backlog and then `batch`, which must be all that was in the mailbox.
+    /// Delivers the backlog and then `batch`. `batch` must hold everything that was in the mailbox.
     func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
         deliverBacklog(upTo: .max, &turn)
         backlog.fill(with: (batch, false))
         deliverBacklog(upTo: .max, &turn)
     }
 
-    /// Delivers the records of the backlog until the turn has served `receiverLimit` receivers.
+    /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`.
     private func deliverBacklog(upTo receiverLimit: Int, _ turn: inout Turn) {
         let batch = backlog.records
         var touched: [TopicIndex] = []
@@ -157,7 +160,7 @@ final class Deliverer: RecordDeliverer {
         }
     }
 
-    /// Delivers the pending messages up to the latest offsets of the given topics, as far as they fit into this step.
+    /// Delivers pending records, so that the given topics are up to date. Stops early at the work limit of one step.
     func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
         guard !isBehind else { return }
         let moment = context.ledger.heads(of: names)
@@ -169,8 +172,10 @@ final class Deliverer: RecordDeliverer {
         }
     }
 
-    /// Marks a topic's messages up to `heads` as delivered. This matters for a memory topic: this node never receives
-    /// the messages that were published before the other nodes began to forward the topic.
+    /// Marks a topic's messages as delivered, up to the offsets in `heads`.
+    ///
+    /// In-memory topics need this. Other nodes forward such a topic only on demand, so its earlier messages never reach
+    /// this node.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = context.topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
@@ -183,6 +188,6 @@ final class Deliverer: RecordDeliverer {
         if !hasBacklog { backlog.fill(with: context.ledger.drainMailbox(atMost: count)) }
     }
 
-    /// Delivers one step of the backlog.
+    /// Delivers records from the backlog, up to the work limit of one step.
     func deliverStep(_ turn: inout Turn) { deliverBacklog(upTo: backlog.receiversPerStep, &turn) }
 }

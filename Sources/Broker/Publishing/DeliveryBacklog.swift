@@ -2,17 +2,15 @@ import Model
 
 /// The records that a shard has taken from its mailbox, but has not delivered yet.
 ///
-/// One record can have thousands of receivers, and some receivers are costly to serve. So a shard delivers in short
-/// *steps*. After each step, the event loop carries out the effects, and checks whether it must serve its sockets.
+/// One record can have thousands of receivers. To stay responsive, the shard delivers in short *steps*. Between steps,
+/// the event loop sends the output and checks whether its sockets need attention.
 ///
-/// The receivers of a message are its subscribers and consumers. The receivers of a change to a topic are the
-/// subscriptions that the change updates.
+/// For a message, the receivers are subscribers and consumers. For a topic change, they are the affected subscriptions.
 ///
-/// Work that depends on undelivered records waits for them: see ``Prerequisite`` and ``WaitingInputs``.
-///
-/// The backlog takes new records only when it is empty, so it never holds more than a mailbox does.
+/// The backlog is refilled only when it is empty, so it never grows larger than a mailbox. For work that must wait
+/// until certain records are delivered, see ``Prerequisite`` and ``WaitingInputs``.
 struct DeliveryBacklog {
-    /// A receiver counts once more for every 4 KiB of the message, because large messages cost more.
+    /// Delivery work is measured in receivers. For each 4 KiB of a message, every receiver counts one extra time.
     static let bytesPerReceiver = 4_096
 
     /// A step ends when it has served this many receivers. A step never ends in the middle of a record.
@@ -26,7 +24,7 @@ struct DeliveryBacklog {
 
     var isEmpty: Bool { records.isEmpty }
 
-    /// Whether records are known to wait, here or in the mailbox.
+    /// Whether undelivered records remain in the backlog, or were left in the mailbox at the last refill.
     var isBehind: Bool { !isEmpty || hasMoreInMailbox }
 
     /// Stores records from the mailbox. The backlog must be empty.

@@ -5,8 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// The tables that have row deletions pending because of this batch. Deleting a row requires reading it first. The
-    /// shard starts those reads after it has passed the batch to the sequencer.
+    /// The tables from which this batch deletes rows. A row must be read before it can be deleted. The shard starts
+    /// those reads after it has passed the batch to the sequencer.
     var removals: Set<TopicName> = []
 
     package struct Entry {
@@ -16,7 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
-        /// The bytes that count towards the connection's limit while the publish waits for a row deletion.
+        /// The size of this publish in bytes, while it waits for a row deletion. It counts towards the connection's
+        /// limit.
         var heldBytes = 0
 
         package init(

@@ -46,7 +46,7 @@ final class PublishValidator {
         return nil
     }
 
-    /// Returns the reason why a message is invalid in every topic; nil if there is none.
+    /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.
     func checkFormat(of publish: Command.Publish) -> Refusal? {
         guard publish.headers.count <= MessageMetadata.headerLimit else {
             return .invalidMessage(

@@ -101,7 +101,7 @@ final class Publisher {
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
-        // The reads must find the rows that were written before the deletion, even if they are not delivered yet.
+        // The reads must see every row written before the deletion, including writes that are not delivered yet.
         let last = deliverer.isBehind ? context.ledger.lastSequence : context.topics.deliveredThrough
         for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, &turn) }
     }
@@ -133,8 +133,8 @@ final class Publisher {
         }
     }
 
-    /// Called when the last value of a row has been read for its deletion. Continues with the publishes that were
-    /// waiting for this read.
+    /// Handles the result of reading a row that is about to be deleted. Resumes the publishes that were waiting for
+    /// this read.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
         // Apply the pending records first, because one of them may have deleted the table.
         context.deliverPending(&turn)

@@ -13,8 +13,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The limit also keeps out keys that were altered while being read. The JSON reader inserts a character into very
-    /// long runs of combining marks (see `streamSafe`), but a key within this limit is too short for that.
+    /// It also excludes keys that the JSON reader has altered (see `streamSafe`), because the reader alters only keys
+    /// that are longer than this.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -26,16 +26,16 @@ package struct FieldCatalog: Sendable {
         var members: [String: Int] = [:]
         /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
-        /// The distinct numbers of dot-separated parts in the object's keys. For example, `a` has one part and `b.c`
-        /// has two, so an object with these keys has the set {1, 2}.
+        /// How many dot-separated parts the object's keys have. For example, the keys `a` and `b.c` give the set {1,
+        /// 2}.
         var levelCounts: Set<Int> = []
         /// If the value was an array: the index of the one `Node` that describes all of its elements.
         var elements: Int?
         var isField = false
         /// The type of the values, ignoring nulls.
         var type: ValueType?
-        /// Whether this path may have nested fields that the catalog does not know. This is the case if the value was
-        /// null, or was nested too deeply to be searched.
+        /// Whether this path may have unknown nested fields, because its value was null or was nested too deeply to
+        /// search.
         var isOpen = false
 
         /// Whether a query may use any name below this path, because the structure of the value is unknown.
@@ -114,8 +114,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
-        // A key longer than `pathLimit` cannot be in the catalog, so skip the lookup. Hashing a long key is slow if the
-        // key is full of combining marks.
+        // Skip the lookup for a key longer than `pathLimit`. The catalog never holds such a key, and hashing it can be
+        // very slow (Unicode combining marks).
         if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
         nodes[fieldIndex].members[key] = member
@@ -143,7 +143,7 @@ package struct FieldCatalog: Sendable {
 
     // MARK: Names
 
-    /// One possible meaning of a name, and how well it fits.
+    /// A field that a name in a query may refer to, and how well it matches.
     private struct Candidate {
         /// How well a field matches a name in a query. The cases are ordered from best to worst.
         enum Fit: Comparable {
@@ -195,9 +195,9 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A key can contain dots, so the steps `a` and `b` may stand for one key, `a.b`. Try only the lengths in
-            // `levelCounts`, so that long names cost no extra work. For example, with {1, 2}, the name `a.b.c` is tried
-            // as the keys `a` and `a.b`.
+            // A JSON key can contain dots, so `a.b` may be a single key. To limit the work for long names, try only the
+            // numbers of parts that this object's keys really have (`levelCounts`). For example, if its keys have 1 or
+            // 2 parts, try `a` and `a.b` for the name `a.b.c`.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

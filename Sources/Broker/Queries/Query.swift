@@ -22,10 +22,10 @@ package struct Query: Sendable {
     /// Whether a live query with grouping, sorting or a limit runs again as new messages arrive. If false, such a query
     /// ends after its first result.
     package var repeatsAggregates = true
-    /// Whether a schedule runs the query.
+    /// Whether the query was started by a schedule.
     package var isOfSchedule = false
-    /// How often the query sends a chunk to report its progress, even without new rows. With nil, the default, the
-    /// query sends no progress chunks.
+    /// The interval between progress reports, which are sent as chunks even if there are no new rows. The default is
+    /// nil: no progress reports.
     package var pulse: Duration?
     /// If set, the query reads only this many of the newest messages of each topic. By default, it reads all messages.
     package var newest: Int?
@@ -36,12 +36,12 @@ package struct Query: Sendable {
 
     /// Selects what `*` expands to, and how columns without an alias get their names.
     package enum Columns: Sendable {
-        /// `*` contains the fields found in the newest 1,000 messages of the topic. Columns have the names that SQLite
-        /// gives them.
+        /// `*` expands to the fields found in the topic's newest 1,000 messages. SQLite chooses the column names.
         case fields
-        /// `*` expands to two columns, `_key` and `_value`, which hold the whole message. Other columns are named after
-        /// the last part of their path (`b` for `a.b`), or after the function that they call. A row that comes from a
-        /// single message has a ``QueryRow/origin``. Partitions are shown as numbers.
+        /// `*` expands to two columns, `_key` and `_value`, which together hold the whole message.
+        ///
+        /// Other columns are named after the last part of their path (`b` for `a.b`), or after the function that they
+        /// call. A row that comes from a single message has a ``QueryRow/origin``. Partitions are shown as numbers.
         case messages
     }
 
@@ -133,7 +133,7 @@ package struct QueryTask: Sendable {
     package let topics: [TopicDefinition]
     /// The principal whose permissions determine which rows the query sees; nil if all rows are readable.
     package let viewer: Principal?
-    /// The user whose limit this query counts against; empty for an anonymous user.
+    /// The user to whom this query is charged for per-user limits. Empty for an anonymous user.
     package let user: String
     package let connection: ConnectionID
 

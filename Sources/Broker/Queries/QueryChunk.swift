@@ -29,9 +29,9 @@ package struct QueryColumn: Sendable, Equatable {
     /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
     /// differently.
     package let role: Role
-    /// The top-level field names that earlier columns already use. In a `SELECT *` over a join, several columns each
-    /// hold a whole message. When the row is flattened into one object, their field names could clash, so a field of
-    /// this column is renamed if its name is in this set.
+    /// The top-level field names that earlier columns already use. If this column has a field with one of these names,
+    /// that field is renamed. Such clashes arise in a `SELECT *` over a join, where several messages are merged into
+    /// one object.
     ///
     /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
     package let taken: Set<[UInt8]>
@@ -105,8 +105,8 @@ package struct QueryFigures: Sendable, Equatable {
         package var bytes: UInt64 = 0
         /// The number of messages that are not valid JSON.
         package var unreadable: UInt64 = 0
-        /// The number of messages in the topic. It is reported as 0 if the count might include table rows that the user
-        /// may not see.
+        /// The number of messages in the topic. To avoid revealing hidden rows, it is 0 for a table that the user may
+        /// be unable to read in full.
         package var total: UInt64 = 0
 
         package init(topic: TopicName) {

@@ -1,6 +1,7 @@
 import Model
 
-/// Starts and cancels SQL queries, and passes their results on while the session may read them.
+/// Starts and cancels SQL queries, and forwards their results to the client. A query ends if the client loses read
+/// access.
 final class QueryHandler {
     private let context: ShardContext
     private let authorizer: Authorizer
@@ -29,7 +30,8 @@ final class QueryHandler {
         }
     }
 
-    /// Starts a connection's queued queries after a pause, or after ``checkQueries(_:_:)`` has ended a running one.
+    /// Timer callback that starts a connection's queued queries. It runs when a pause is over, or after
+    /// ``checkQueries(_:_:)`` has ended a running query.
     func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
         queries.endPause(of: connection)
         if let sessionIndex = context.sessions.index(of: connection) { runQueries(sessionIndex, &turn) }
@@ -87,7 +89,8 @@ final class QueryHandler {
 
     /// Returns a running query and its session, if the session may still get the query's results.
     private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
-        // Queries read the log directly, so a result can be newer than the permissions that this loop knows.
+        // Update this loop's permissions first. Queries read the log directly, so a result can contain messages written
+        // after a permission change that the loop has not applied yet.
         context.applyTopicChanges(&turn)
         checkQueries([id], &turn)
         guard let running = queries[id], let sessionIndex = context.sessions.index(of: running.connection) else {
@@ -96,10 +99,9 @@ final class QueryHandler {
         return (running, sessionIndex)
     }
 
-    /// Ends each of these queries if its session has lost the right to run it.
+    /// Checks the permissions of these queries again, and ends the queries that are no longer allowed.
     ///
-    /// It is not enough to withhold the rows. The text of an error, and the time at which it occurs, also reveal what a
-    /// query has read.
+    /// Withholding their rows would not be enough, because the text and timing of an error can also leak data.
     private func checkQueries(_ ids: [QueryID], _ turn: inout Turn) {
         for id in ids {
             guard let running = queries[id], let sessionIndex = context.sessions.index(of: running.connection),
@@ -124,8 +126,8 @@ final class QueryHandler {
         let principal = context.sessions[sessionIndex].principal
         let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
         guard hidesMessages, !context.access.isAdmin(principal) else { return nil }
-        // The session's token may have changed, but the query still selects the rows that the original token can read.
-        // The query may continue only if the current token can read all of those rows too.
+        // The query filters rows by the token that it started with, but the session may have a new token by now.
+        // Continue only if the new token can read every row that the old one could.
         if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
@@ -157,8 +159,8 @@ final class QueryHandler {
             count += 1
         }
         for query in queries.running(id, of: connection) {
-            // This query may have ended already. Ending a query starts the next one, which first applies pending
-            // permission changes. Those changes can end other queries.
+            // An earlier iteration may have ended this query. Each cancellation starts the next queued query, and that
+            // applies pending permission changes, which can end other queries.
             guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
@@ -186,7 +188,7 @@ final class QueryHandler {
         checkQueries(queries.running(of: connection), &turn)
     }
 
-    /// Ends the queries on a topic whose sessions may no longer read it.
+    /// Ends each query on this topic if its session has lost read access to the topic.
     func checkAccess(to name: TopicName, _ turn: inout Turn) { checkQueries(queries.running(on: name), &turn) }
 
     // MARK: Calls that are passed on to `RunningQueries`
@@ -202,8 +204,8 @@ final class QueryHandler {
 }
 
 extension Principal {
-    /// Whether this principal has at least the row access of `other`. Each row lists the users and groups that may read
-    /// it, so this compares the user names and the groups.
+    /// Whether this principal can read every table row that `other` can. Rows grant access to users and groups, so this
+    /// compares the user names and the groups.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

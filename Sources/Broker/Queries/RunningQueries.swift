@@ -12,9 +12,10 @@ package struct RunningQueries {
     /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
     private var pausedConnections: Set<ConnectionID> = []
 
-    /// The size of the longest statement that causes no pause, in bytes.
+    /// After parsing a statement longer than this many bytes, a connection must pause before its next query.
     private static let shortStatementBytes = 2_048
-    /// The length of the pause for each byte of a statement. Parsing takes up to about a quarter of this time.
+    /// How long a connection pauses after a long statement, per byte of SQL. This is about four times the worst-case
+    /// parsing time.
     private static let pausePerByte: Duration = .microseconds(2)
 
     /// A waiting query.
@@ -64,7 +65,7 @@ package struct RunningQueries {
     /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
     /// long statement takes tens of milliseconds, and a connection can have many of them waiting.
     mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
-        // A statement above the limit is refused without being parsed.
+        // A statement over the size limit needs no pause, because it is refused without being parsed.
         let size = sql.utf8.count
         guard size > Self.shortStatementBytes, size <= SQLStatement.limit else { return }
         pausedConnections.insert(connection)
@@ -150,8 +151,7 @@ package struct RunningQuery {
     package let connection: ConnectionID
     package let reference: RequestReference
     package let topics: [TopicDefinition]
-    /// The principal whose permissions determine which rows the query sees. It is nil if an admin started the query,
-    /// because an admin sees all rows.
+    /// The principal whose permissions determine which rows the query sees. Nil for an admin, who sees all rows.
     let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false

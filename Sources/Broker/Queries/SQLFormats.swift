@@ -14,8 +14,8 @@ enum SQLFormats {
             let call = tokens[index...].prefix(4).dropFirst()
             guard call.count == 3, call[index + 1].isSign("("), !call[index + 2].isSign(")") else { continue }
             let (format, next) = (call[index + 2], call[index + 3])
-            // A blob literal (x'…') looks like a string here, because its token also starts at the quote. Only the x
-            // before the quote tells them apart.
+            // The tokens of a string ('…') and of a blob (x'…') both start at the quote. To tell them apart, check for
+            // an x before the quote.
             let isText =
                 format.kind == .literal && sql[format.range.lowerBound] == UInt8(ascii: "'")
                 && sql[format.range.lowerBound - 1] | 0x20 != UInt8(ascii: "x")

@@ -1,5 +1,5 @@
 extension SQLParser {
-    /// A name in one `SELECT`, in upper case.
+    /// An upper-case name, together with the index of the `SELECT` in which it appears.
     private struct ScopedName: Hashable {
         let scope: Int
         let name: String
@@ -43,9 +43,8 @@ extension SQLParser {
                 mayBeOther: qualifier == nil && (hasOthers[mention.scope] || isAlias(path, from: mention.scope)))
             if !owners.isEmpty, seen.insert(reference).inserted { references.append(reference) }
         }
-        // To expand `_meta.*`, one edit replaces it with the first field, and edits with an empty range insert the
-        // other fields after it. The next edit can start at that same byte. Sort by the end of the range too, so that
-        // the insertions come first.
+        // Several edits can start at the same byte. Among those, pure insertions (empty ranges) must come first, so use
+        // the end of the range to break ties. The insertions come from expanding `_meta.*`.
         edits.sort { ($0.range.lowerBound, $0.range.upperBound) < ($1.range.lowerBound, $1.range.upperBound) }
         return (found, references, edits)
     }
@@ -78,8 +77,8 @@ extension SQLParser {
         return visible
     }
 
-    /// For each `SELECT`, whether it can read from a source that is not a topic, such as a subquery. That source may be
-    /// in its own `FROM` clause or in that of an enclosing `SELECT`.
+    /// For each `SELECT`, whether it can use a source other than a topic, such as a subquery. The sources of enclosing
+    /// `SELECT`s count too.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {
@@ -109,8 +108,8 @@ extension SQLParser {
         return names
     }
 
-    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` can only be a column alias. If the same `SELECT` also uses
-    /// the name outside these clauses, as in `SELECT abs(a) AS a … ORDER BY a`, it is looked up as a field.
+    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is certain to be a column alias, and not a field. Returns
+    /// false if the same `SELECT` also uses the name outside these clauses, as in `SELECT abs(a) AS a … ORDER BY a`.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

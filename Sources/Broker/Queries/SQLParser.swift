@@ -1,7 +1,6 @@
 /// Parses an SQL statement just enough to tell tables, aliases and fields apart.
 ///
-/// It does not check the grammar, because SQLite does that afterwards. So it does not matter if an invalid statement is
-/// parsed incorrectly here.
+/// It does not check the grammar. An invalid statement may be misread here, but SQLite rejects it afterwards.
 struct SQLParser {
     /// The clause in which a name appears. The clause determines what the name means.
     enum Clause {
@@ -13,11 +12,11 @@ struct SQLParser {
         let parent: Int?
         var aliases: Set<String> = []
         var isGrouped = false
-        /// Whether its `FROM` contains a source that is not a topic: a subquery or a function.
+        /// Whether the `FROM` clause contains a subquery or a function.
         var hasOtherSources = false
     }
 
-    /// The parser's state inside a pair of parentheses that is not closed yet.
+    /// The parser's state for one level of nested parentheses.
     struct Frame {
         var scope: Int
         var clause: Clause
@@ -37,8 +36,8 @@ struct SQLParser {
         let needsQuotes: Bool
         /// Whether the name is a whole result column, as in `SELECT a`, and not part of one, as in `SELECT a + 1`.
         var isColumn = false
-        /// Whether a comma must precede the name. This is true for every name in the expansion of `_meta.*` except the
-        /// first.
+        /// Whether to insert a comma before the name. When `_meta.*` is expanded to a list of names, all but the first
+        /// need one.
         var followsOther = false
 
         var isShared: Bool { clause == .using }
@@ -199,7 +198,7 @@ struct SQLParser {
         addTable(parts, range, from: start, isCall: isCall, hasIndex: hasIndex)
     }
 
-    /// Appends the indexes after a field to its name, as in `tags[1]`.
+    /// Parses any array indexes that follow a field, such as `[1]` in `tags[1]`, and appends them to the field's name.
     ///
     /// - Returns: whether there was an index.
     private mutating func indexes(_ parts: inout [String], _ range: inout Range<Int>) throws(SQLError) -> Bool {
@@ -275,7 +274,7 @@ struct SQLParser {
         return next.isSign(",") || ["FROM", "AS"].contains(next.keyword) || (next.keyword.isEmpty && next.kind == .word)
     }
 
-    /// The functions that are used as tables, in upper case.
+    /// The upper-case names of the table-valued functions that the statement uses.
     private(set) var functionTables: Set<String> = []
     /// The aliases of sources that are not topics (subqueries and functions), in upper case.
     private(set) var otherAliases: Set<String> = []
@@ -393,7 +392,8 @@ struct SQLParser {
         }
     }
 
-    /// Keywords that do not start a clause and cannot be the last word of a value (as `NULL` or `END` can).
+    /// Keywords that are skipped because they do not start a clause. A name that follows one of them is not an alias,
+    /// unlike a name after `NULL` or `END`.
     static let operators: Set<String> = [
         "ALL", "AND", "ASC", "BETWEEN", "BY", "CASE", "CROSS", "DESC", "ELSE", "ESCAPE", "EXISTS", "FILTER", "FULL",
         "GLOB",

@@ -3,7 +3,7 @@
 /// SQLite must be told the columns of each table before it runs a query. So this type first works out which fields the
 /// query uses, and which tables they can belong to.
 ///
-/// A path with dots needs quotes, which ``text(adding:)`` adds. Without them, SQLite would read `Position.Latitude` as
+/// ``text(adding:)`` puts quotes around dotted field paths. Without quotes, SQLite would read `Position.Latitude` as
 /// the column `Latitude` of a table `Position`.
 package struct SQLStatement: Sendable {
     /// A table in a `FROM`.
@@ -17,9 +17,8 @@ package struct SQLStatement: Sendable {
 
     /// A field in an expression.
     package struct Reference: Sendable, Hashable {
-        /// The tables that the field can belong to, as indexes in ``tables``. If the field is written with a table name
-        /// (`t.a`), the list has only that table. Otherwise, it has all tables of the field's `SELECT` and of the
-        /// enclosing `SELECT`s.
+        /// The tables that the field can belong to, as indexes in ``tables``. For a qualified name (`t.a`), that is
+        /// just the named table. Otherwise, it is every table of this `SELECT` and of the enclosing ones.
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String
@@ -29,7 +28,8 @@ package struct SQLStatement: Sendable {
         package let mayBeOther: Bool
     }
 
-    /// All tables in order, including repetitions. Names that `WITH` defines are not included.
+    /// The tables that the statement reads, in order of appearance and with duplicates. Tables defined by `WITH` are
+    /// left out.
     package let tables: [Table]
     package let references: [Reference]
     /// Whether the statement uses columns without naming them, through `*` or `NATURAL`.
@@ -43,7 +43,7 @@ package struct SQLStatement: Sendable {
     package let isSimple: Bool
     /// The parts of the text to replace, in order.
     let edits: [(range: Range<Int>, text: String)]
-    /// Where more result columns can be inserted.
+    /// The position in the text where the list of result columns ends. More columns can be inserted there.
     let columnsEnd: Int
     private let sql: [UInt8]
 
@@ -51,9 +51,8 @@ package struct SQLStatement: Sendable {
     /// select them by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// Returns the internal column name for `_key` or `_value` when a query selects it in addition to `*`. For example,
-    /// `SELECT *, _key` has the key twice, and this name distinguishes the explicit `_key` from the one that `*`
-    /// produces.
+    /// Returns the internal column name for an explicitly selected `_key` or `_value`. `SELECT *, _key` returns the key
+    /// twice, and the internal name tells the two columns apart.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.
@@ -97,8 +96,8 @@ package struct SQLStatement: Sendable {
         isSimple = parser.isSimple
         columnsEnd = parser.columnsEnd ?? parser.end
         do throws(SQLError) {
-            // Check the edited text, because SQLite receives that text. The edits can add terms and put keywords in
-            // quotes.
+            // Check the rewritten SQL, because that is what SQLite runs. It can differ from the original: rewriting may
+            // add terms or quote keywords.
             if !found.edits.isEmpty { tokens = try SQLScanner.tokens(of: Array(self.text().utf8)) }
             try SQLTerms.check(tokens)
         } catch {

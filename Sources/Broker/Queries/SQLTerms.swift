@@ -8,7 +8,8 @@ enum SQLTerms {
 
     /// - Parameter tokens: the tokens of the text that SQLite receives.
     static func check(_ tokens: [SQLToken]) throws(SQLError) {
-        // The number of terms so far, or nil outside the three clauses. Each pair of parentheses has its own count.
+        // The number of terms so far in the current `ORDER BY`, `GROUP BY` or `PARTITION BY`; nil in any other clause.
+        // Each pair of parentheses has its own count.
         var count: Int?
         var outerCounts: [Int?] = []
         var previous = ""
@@ -33,6 +34,6 @@ enum SQLTerms {
     }
 
     private static let clauses: Set<String> = ["ORDER", "GROUP", "PARTITION"]
-    /// `WINDOW` is not in this list, because SQLite also accepts it as a name inside a term.
+    /// Keywords that end a list of terms. `WINDOW` is left out, because SQLite also accepts it as an ordinary name.
     private static let clauseEnds: Set<String> = ["HAVING", "LIMIT", "UNION", "EXCEPT", "INTERSECT"]
 }

@@ -31,7 +31,8 @@ struct SQLToken {
         self.isInBrackets = isInBrackets
         self.range = range
         self.name = name
-        // Keywords are ASCII. `uppercased()` would also turn the name `lımıt` into `LIMIT`.
+        // Only ASCII words can be keywords. Without this check, `uppercased()` would turn `lımıt` (with a dotless i)
+        // into `LIMIT`.
         let mayBeKeyword = kind == .word && name.utf8.count <= Self.longestKeyword && name.utf8.allSatisfy { $0 < 0x80 }
         let capitals = mayBeKeyword ? name.uppercased() : ""
         keyword = Self.keywords.contains(capitals) ? capitals : ""
@@ -49,8 +50,8 @@ struct SQLToken {
 
 /// Splits an SQL text into tokens in the same way as SQLite. Comments and spaces are skipped.
 ///
-/// The rules must match SQLite's `tokenize.c` exactly. Any difference would let a client hide text from the checks of a
-/// statement.
+/// The rules must match SQLite's `tokenize.c` exactly. Otherwise, a client could write SQL that SQLite runs but that
+/// our checks do not see.
 struct SQLScanner {
     private let text: [UInt8]
     private var position = 0
@@ -96,8 +97,8 @@ struct SQLScanner {
         case UInt8(ascii: "?"): scanToken(.parameter) { Self.isDigit($0) }
         case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"), UInt8(ascii: "#"):
             scanToken(.parameter) { Self.isInWord($0) }
-            // Refuse `(` directly after a parameter's name. SQLite would read the parentheses, and any quotes in them,
-            // as a part of the name (the syntax of a Tcl variable).
+            // Refuse `(` directly after a parameter name. SQLite would treat `$name(…)` as one Tcl-style variable name,
+            // including any quotes inside the parentheses.
             guard byte() != UInt8(ascii: "(") else {
                 throw SQLError(sentence: "the \"(\" at byte \(position) must not follow a parameter")
             }

@@ -22,13 +22,13 @@ package struct ShardLocation: Hashable, Sendable {
     }
 }
 
-/// The address of a connection. Every event loop in the cluster can use it.
+/// Identifies a connection across the whole cluster.
 package struct ConnectionAddress: Hashable, Sendable {
     package let node: NodeID
     /// The number of the connection's event loop on its node.
     package let loop: Int
     package let connection: ConnectionID
-    /// The id of the connection's session. It is unique, unlike `connection`, which a later connection can reuse.
+    /// The id of the connection's session. Session ids are never reused, whereas connection ids are.
     package let session: String
 
     package init(node: NodeID, loop: Int, connection: ConnectionID, session: String) {
@@ -44,7 +44,7 @@ package struct ConnectionAddress: Hashable, Sendable {
             session: participant.session)
     }
 
-    /// Decodes an announcement; nil if the event does not contain an address.
+    /// Decodes the address that a presence event carries. Returns nil if it has none.
     package init?(_ event: PresenceEvent) {
         var reader = ByteReader(event.entry.state)
         do throws(FormatError) {
@@ -58,8 +58,8 @@ package struct ConnectionAddress: Hashable, Sendable {
         session = event.key.connection
     }
 
-    /// The encoded loop and connection, for a presence announcement. The session id and node id are omitted, because
-    /// every announcement already has them.
+    /// The event loop number and connection id, encoded for a presence announcement. The session id and node id are
+    /// omitted, because every announcement already has them.
     package var announcement: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 8)
         writer.varint(UInt64(loop))

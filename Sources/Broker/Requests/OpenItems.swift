@@ -1,7 +1,7 @@
 import Model
 
-/// The messages or requests that a connection has received but not yet answered. Each item's key is the number that
-/// identifies it to the client.
+/// The messages or requests that a connection has received but not yet answered. They are keyed by the number that the
+/// client sees.
 struct OpenItems<ID: Hashable> {
     struct Item {
         /// The id that the sender uses.

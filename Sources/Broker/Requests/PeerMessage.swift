@@ -11,7 +11,7 @@ package enum PeerMessage: Sendable {
     case reply(RequestID, payload: [UInt8], isLast: Bool, from: String)
     /// Reports that the responder has ended the request with an error. The text is the responder's error message.
     case failed(RequestID, String, from: String)
-    /// Reports that the responder is absent, busy or gone (see ``Reason``), so no answer or no further parts will come.
+    /// Reports that a request will get no answer, or no more of it. ``Reason`` says why.
     case unanswered(RequestID, Reason, from: String)
     /// Cancels a request, because nobody is waiting for the answer any more.
     case withdrawn(RequestID, from: ConnectionID, session: String)
@@ -36,8 +36,7 @@ package enum PeerMessage: Sendable {
     /// schedules).
     indirect case registryProbe(RegistryProbe)
     indirect case registryProgress(RegistryProgress)
-    /// Reports which webhook events are done, so that no other node sends them. The values are the events'
-    /// fingerprints.
+    /// Lists the fingerprints of finished webhook events, so that no other node sends those events again.
     case webhooksDone([UInt64])
     /// Asks an event loop to report events for a trace.
     case trace(TraceOrder)
@@ -49,7 +48,8 @@ package enum PeerMessage: Sendable {
     /// Determines whether this message is returned to its sender if it cannot be delivered.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
+        // Return only requests that were never sent. A responder may already be processing a sent one, so it must not
+        // be rerouted.
         case .request: .unsent
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
@@ -63,10 +63,10 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// Whether this message is queued even if clients have filled the queue to the peer.
+    /// Whether this message may be queued for a peer even if client traffic has filled the queue.
     ///
-    /// This is true for the messages that take rights away or confirm such a change. Ordinary clients cannot cause many
-    /// of them: only admins send instructions, and an event loop runs one round of probes at a time.
+    /// Only messages that revoke rights, or confirm a revocation, may do so. Ordinary clients cannot flood the queue
+    /// with them: instructions come only from admins, and each event loop runs one round of probes at a time.
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
@@ -96,8 +96,8 @@ package enum PeerMessage: Sendable {
         case busy = 1
         /// The connection received the request, and then closed or stopped being a responder.
         case gone = 2
-        /// The two event loops disagree about the topic's permissions, because one of them has not received a change
-        /// yet. The connection did not receive the request.
+        /// The requester's and the responder's event loops disagree about the topic's permissions, because one of them
+        /// is out of date. The responder did not receive the request.
         case otherPermissions = 3
     }
 }
@@ -128,8 +128,8 @@ package struct RoutedRequest: Sendable, Equatable {
     package let timeout: Duration
     /// The request's data: one JSON value, exactly as the requester sent it.
     package let payload: [UInt8]
-    /// The topic's permissions at the time when the requester was authorized. It is nil if the requester's node or the
-    /// responder's node is too old to compare permissions.
+    /// The topic's permissions at the time when the requester was authorized. Nil if either node runs an older version
+    /// that does not compare permissions.
     package let permissions: TopicPermissions?
 
     package init(

@@ -6,7 +6,7 @@ package struct Peers {
     package private(set) var runs: Set<Origin> = []
     /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
     private(set) var unreachable = UnreachableNodes()
-    /// Nodes whose disks refuse records.
+    /// Nodes that cannot write records to disk.
     private(set) var unwritable: [NodeID] = []
     /// The replication progress for the records that nodes wrote before they stopped or restarted.
     package private(set) var ended = EndedRuns()
@@ -18,7 +18,7 @@ package struct Peers {
     package struct Change {
         /// Nodes that have become unreachable, sorted.
         let lost: [NodeID]
-        /// Nodes that were unreachable before, and have now either become reachable or left the cluster. Sorted.
+        /// Previously unreachable nodes that are reachable again or have left the cluster, sorted.
         let recovered: [NodeID]
         let hasEndedRuns: Bool
 

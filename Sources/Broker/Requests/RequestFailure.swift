@@ -4,7 +4,7 @@ import Model
 package enum RequestFailure: Equatable, Sendable {
     /// The topic has no responder.
     case nobody(TopicName)
-    /// No responder can be reached, but some living nodes are unreachable and may have one.
+    /// No responder can be reached. One may exist on a node that is alive but unreachable.
     case unreachable(TopicName)
     /// The responder's node has become unreachable. The request may or may not have been processed.
     case cutOff(TopicName)

@@ -31,15 +31,14 @@ final class RequestHandler {
             &turn)
     }
 
-    /// Returns the permissions of a topic, if they allow the session to send a request.
+    /// Checks that the session may send a request on a topic. On success, returns the topic's permissions.
     private func authorizeRequest(on name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Result<
         TopicPermissions, Refusal
     > {
         let principal = context.sessions[sessionIndex].principal
         guard let topic = context.find(name, &turn) else {
-            // If the topic `$query/translate` is missing, no service translates natural-language questions into SQL.
-            // Clients of the SQLatte query protocol need to know that. So every user may learn that this topic is
-            // missing, regardless of permissions.
+            // Any user may learn that the topic `$query/translate` does not exist. Clients of the SQLatte query
+            // protocol use this to detect that no service translates natural language into SQL.
             return .failure(
                 name == .translations ? .topicUnknown(name) : authorizer.refusalOfMissing(name, .write, for: principal))
         }
@@ -50,7 +49,7 @@ final class RequestHandler {
         return .success(TopicPermissions(of: definition))
     }
 
-    /// Repeats a request that has paused, if the requester may still send it.
+    /// Retries a request after its backoff delay. Checks the requester's permissions again first.
     func resumeRequest(_ number: UInt64, _ turn: inout Turn) {
         context.applyTopicChanges(&turn)
         guard let (connection, name) = requests.requester(of: number),
@@ -60,7 +59,7 @@ final class RequestHandler {
         requests.resume(number, after: check, avoiding: context.peers, &context.sessions, &turn)
     }
 
-    /// Ends a pending request if its requester may no longer send it. Call this before an answer is forwarded.
+    /// Ends a pending request if the requester has lost permission for it. Call this before forwarding an answer.
     private func checkRequester(of id: RequestID, _ turn: inout Turn) {
         guard id.origin == context.ledger.origin, let (connection, name) = requests.requester(of: id.number),
             let sessionIndex = context.sessions.index(of: connection),
@@ -98,13 +97,13 @@ final class RequestHandler {
         requests.deliverToResponder(request, under: permissions, context.sessions, &turn)
     }
 
-    /// Passes a reply to its requester, if the requester may still send the request.
+    /// Passes a reply to the requester, unless the requester has lost permission for the request.
     func replied(_ id: RequestID, _ payload: [UInt8], isLast: Bool, from session: String, _ turn: inout Turn) {
         checkRequester(of: id, &turn)
         requests.replied(id, payload, isLast: isLast, from: session, &context.sessions, &turn)
     }
 
-    /// Passes a responder's error to its requester, if the requester may still send the request.
+    /// Passes a responder's error to the requester, unless the requester has lost permission for the request.
     func failed(_ id: RequestID, _ reason: String, from session: String, _ turn: inout Turn) {
         checkRequester(of: id, &turn)
         requests.failed(id, reason, from: session, &context.sessions, &turn)
