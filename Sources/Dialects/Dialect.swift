@@ -54,10 +54,6 @@ package protocol Dialect: AnyObject {
     /// subscription.
     var tracksSubscriptions: Bool { get }
 
-    /// Whether replies may be compressed. Default: false, because a reply can contain the messages of several users.
-    /// Its compressed size would then reveal whether one user has guessed another user's text.
-    var compressesReplies: Bool { get }
-
     /// The approximate size in bytes of the requests and replies that this handler holds. A node that is short of
     /// memory uses this size to choose which connections to close. Default: 0, for handlers that hold little.
     var heldBytes: Int { get }
@@ -117,8 +113,6 @@ extension Dialect {
     package var hasCostlyMessages: Bool { false }
 
     package var tracksSubscriptions: Bool { false }
-
-    package var compressesReplies: Bool { false }
 
     package var heldBytes: Int { 0 }
 

@@ -33,16 +33,6 @@ extension Sequenced {
 }
 
 extension Notice {
-    /// Whether the client gets exactly one message or request for this notice, and so the data of only one author.
-    package var deliversOneMessage: Bool {
-        switch self {
-        case .event, .work, .request: true
-        // A delivery with a tag is a retained MQTT message, and further retained messages can follow in the same frame.
-        case .consumer(.delivery(let delivery)): delivery.tag.isEmpty
-        default: false
-        }
-    }
-
     /// Whether the notice delivers a large message. See ``EventParts``.
     package var hasLargeMessage: Bool {
         switch self {

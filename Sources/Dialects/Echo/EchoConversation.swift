@@ -13,9 +13,6 @@ package final class EchoConversation: TranslatingDialect {
     package let encoding = EventEncoding.none
     package var messageLimit: Int? { Self.messageLimit }
 
-    /// An echo contains only the client's own data.
-    package var compressesReplies: Bool { true }
-
     package init() {}
 
     package var authenticationGate: AuthenticationGate? { nil }

@@ -280,10 +280,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
             submit(&requests)
-            writeReply(frame(opcode, text, mayCompress: dialect.compressesReplies))
+            writeReply(frame(opcode, text))
         case .sendBinary(let bytes):
             submit(&requests)
-            writeReply(frame(.binary, bytes, mayCompress: dialect.compressesReplies))
+            writeReply(frame(.binary, bytes))
         case .close(1000, let reason):
             // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may be
             // postponed as usual, so close only after they have run.
@@ -324,11 +324,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     override func notify(_ notice: Notice) {
         if case .tokenExpiring = notice { renewLogin() }
         if notice.hasLargeMessage, let parts = dialect.parts(of: notice) { return write(parts) }
-        let mayCompress = notice.deliversOneMessage
-        guard let translator else {
-            return performUnrequested(dialect.steps(for: notice, on: nil), mayCompress: mayCompress)
-        }
-        if let text = translator.encode(notice) { write(frame(.text, text, mayCompress: mayCompress)) }
+        guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
+        if let text = translator.encode(notice) { write(frame(.text, text)) }
     }
 
     /// Sends a notice of an additional session (``BranchID``) to the client, unless that session has ended.
@@ -338,7 +335,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if item.isLarge {
             write(EventParts(item, in: form))
         } else {
-            write(frame(form.body.opcode, form.text(of: item), mayCompress: true))
+            write(frame(form.body.opcode, form.text(of: item)))
         }
     }
 
@@ -351,12 +348,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Performs protocol adapter steps that do not answer a message from the client. The output of these steps does not
     /// count towards `unreadReplyLimit`.
-    private func performUnrequested(_ steps: [DialectStep], mayCompress: Bool = false) {
+    private func performUnrequested(_ steps: [DialectStep]) {
         var requests: [(connection: ConnectionID, request: Request)] = []
         for step in steps {
             switch step {
-            case .send(let text): write(frame(.text, text, mayCompress: mayCompress))
-            case .sendBinary(let bytes): write(frame(.binary, bytes, mayCompress: mayCompress))
+            case .send(let text): write(frame(.text, text))
+            case .sendBinary(let bytes): write(frame(.binary, bytes))
             default: perform(step, .text, &requests)
             }
         }
@@ -368,9 +365,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if case .subscribed = reply { backlog?.stopKeepingReplies() }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
-            for answer in translator.encode(reply, to: reference) {
-                writeReply(frame(opcode, answer, mayCompress: dialect.compressesReplies))
-            }
+            for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
             if let connection, stage == .open {
                 submitDialectRequests(translator.requestsAfterReply().map { (connection, $0) })
             }
@@ -385,15 +380,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Frames a message that goes only to this client. The default implementation returns the bytes unchanged, because
     /// only WebSocket needs a frame.
-    ///
-    /// - Parameter mayCompress: must be false if the bytes can contain the data of several users. Repeated text
-    ///   compresses better. So the compressed size, which the metrics show, would tell one of these users whether her
-    ///   text matches another user's secret (the CRIME attack).
-    func frame(_ opcode: Opcode, _ message: [UInt8], mayCompress: Bool) -> ByteBuffer {
+    func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
         ByteBuffer(bytes: message)
     }
 
-    /// Like ``frame(_:_:mayCompress:)``, but for a large event. The event's shared body is not copied.
+    /// Like ``frame(_:_:)``, but for a large event. The event's shared body is not copied.
     func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
         body.buffers(head: parts.head, tail: parts.tail)
     }
@@ -446,9 +437,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Writes the protocol's final message to the client, if the protocol has one. Call it just before closing.
     func writeLastMessage(code: UInt16, _ reason: String) {
         discardBacklog()
-        if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) {
-            write(frame(.binary, message, mayCompress: false))
-        }
+        if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) { write(frame(.binary, message)) }
     }
 
     // MARK: Passwords

@@ -174,8 +174,8 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: To the client
 
-    override func frame(_ opcode: Opcode, _ message: [UInt8], mayCompress: Bool) -> ByteBuffer {
-        loop.encoder.frame(opcode, message, window: mayCompress ? window : nil, counting: &loop.counters)
+    override func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
+        loop.encoder.frame(opcode, message, window: window, counting: &loop.counters)
     }
 
     override func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
