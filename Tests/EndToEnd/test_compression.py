@@ -11,6 +11,7 @@ from contextlib import closing
 
 import pytest
 
+from cluster import Cluster
 from live import LIMIT
 
 MEBIBYTE = 1 << 20
@@ -124,7 +125,7 @@ def test_a_message_is_compressed_once_for_a_hundred_receivers(node, connect_clie
     readers = [connect_client(node) for _ in range(100)]
     for reader in readers:
         reader.subscribe(topic)
-    names = ("messages_compressed", "compression_bytes_before", "compression_bytes_after")
+    names = ("messages_compressed", "compression_bytes_before")
     before = [node.metric(f"roost_{name}_total") for name in names]
     sent = [words(random.Random(number), 2_000) for number in range(20)]
     for text in sent:
@@ -132,10 +133,46 @@ def test_a_message_is_compressed_once_for_a_hundred_receivers(node, connect_clie
     for reader in readers:
         assert [reader.event()["data"] for _ in sent] == sent
     after = [node.metric(f"roost_{name}_total") for name in names]
-    messages, size, smaller = (now - was for now, was in zip(after, before, strict=True))
+    messages, size = (now - was for now, was in zip(after, before, strict=True))
     assert messages == len(sent), "each message is compressed once for all receivers"
     assert size > 20 * 2_000
-    assert smaller < size / 2
+
+
+def test_the_metrics_do_not_show_how_well_a_frame_was_compressed(connect_client):
+    """Otherwise an attacker could write a row, and learn whether it matches a secret row in the same reply."""
+
+    def counters():
+        return node.metric("roost_client_bytes_total"), node.metric("roost_bytes_sent_total")
+
+    def check(method, frames, **attributes):
+        """Sends a compressed request. The counters must grow as if no frame in either direction was compressed."""
+        request = json.dumps({"id": 1, "method": method, "attributes": {"topicName": "rows", **attributes}}).encode()
+        received, sent = counters()
+        wire.sendall(frame(0xC1, deflated([request])))
+        on_wire = plain = 0
+        for _ in range(frames):
+            first, content = read_frame(stream)
+            on_wire += len(content)
+            if first & 0x40:
+                content = zlib.decompressobj(wbits=-15).decompress(content + b"\x00\x00\xff\xff")
+            plain += len(frame(first, content)) - 4  # the node's frames have no mask
+        assert on_wire < plain / 2, f"the answer to {method} is compressed"
+        assert counters() == (received + len(request), sent + plain)
+
+    short, long = words(random.Random(1), 2_000), words(random.Random(2), 100_000)
+    with Cluster(1) as (node,):
+        writer = connect_client(node)
+        writer.create("rows", kind="table")
+        for key, text in [("secret", short), ("guess", short), ("long", long)]:
+            writer.publish("rows", text, key=key)
+        wire, stream, _, _ = raw(node, "permessage-deflate")
+        with closing(wire), closing(stream):
+            read_frame(stream)
+            check("history", 1)
+            check("list-rows", 1)
+            check("subscribe", 4, since="beginning")
+            check("publish", 2, key="live", message=short)
+        assert "roost_compression_bytes_after" not in node.get("/metrics")
 
 
 def test_short_messages_are_not_compressed(node, connect_client, topic):

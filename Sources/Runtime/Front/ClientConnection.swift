@@ -84,7 +84,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         let connection = loop.open(
             { connection in
                 self.connection = connection
-                if opening.greeting.readableBytes > 0 { self.enqueue(opening.greeting, frames: 0) }
+                if opening.greeting.readableBytes > 0 { self.enqueue(WireBytes(opening.greeting), frames: 0) }
                 return .client(self)
             }, principal: opening.principal, rate: dialect.requestsPerSecond, speaking: dialect.name)
         if let refusal = opening.refusal {

@@ -66,7 +66,6 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
-        loop.counters[.bytesReceived] += UInt64(bytes.count)
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
             // Earlier input is still waiting, so stop reading. Reading is not stopped when input is first postponed,
@@ -380,20 +379,20 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Frames a message that goes only to this client. The default implementation returns the bytes unchanged, because
     /// only WebSocket needs a frame.
-    func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
-        ByteBuffer(bytes: message)
+    func frame(_ opcode: Opcode, _ message: [UInt8]) -> WireBytes {
+        WireBytes(message)
     }
 
     /// Like ``frame(_:_:)``, but for a large event. The event's shared body is not copied.
-    func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
+    func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {
         body.buffers(head: parts.head, tail: parts.tail)
     }
 
     /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.
-    func writeReply(_ bytes: ByteBuffer, frames: Int = 1) {
+    func writeReply(_ bytes: WireBytes, frames: Int = 1) {
         write(bytes, frames: frames)
         backlog?.markLastAsReply()
-        if isCongested { countUnread(bytes.readableBytes) }
+        if isCongested { countUnread(bytes.count) }
     }
 
     /// Adds `bytes` to the count of reply bytes that a congested client has not read yet. If the count exceeds

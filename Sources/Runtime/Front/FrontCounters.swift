@@ -16,11 +16,11 @@ package struct FrontCounters: Equatable, Sendable {
         case silent
         /// Messages from clients.
         case messagesReceived
-        /// Bytes received from clients, including frame headers.
+        /// Bytes received from clients. For a WebSocket, the payload of its messages after decompression.
         case bytesReceived
         /// Frames sent to clients. They carry events, replies and notices.
         case framesSent
-        /// Bytes sent to clients.
+        /// Bytes sent to clients, counted before compression (``WireBytes``).
         case bytesSent
         /// How many times a message was encoded. If several receivers share the encoded bytes, that counts as one time.
         case encodings
@@ -42,8 +42,6 @@ package struct FrontCounters: Equatable, Sendable {
         case compressions
         /// The original size in bytes of the messages that were compressed.
         case bytesBeforeCompression
-        /// The size of the compressed messages as sent.
-        case bytesAfterCompression
         /// Connections closed because a compressed message was invalid or too large when inflated.
         case inflateRefusals
         /// Webhook events that the receiving server accepted.

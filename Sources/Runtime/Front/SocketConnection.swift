@@ -19,6 +19,7 @@ final class SocketConnection: DuplexConnection {
     override func decode(_ input: UnsafeRawBufferPointer) -> Int {
         let bytes = input.prefix(Self.bytesAtOnce)
         guard stage == .open, let steps = dialect.steps(forBinary: Array(bytes)) else { return input.count }
+        loop.counters[.bytesReceived] += UInt64(bytes.count)
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
         // Only the protocol adapter knows how many messages were received. Count the requests instead, because nearly

@@ -90,7 +90,7 @@ final class StreamConnection: ClientConnection {
 
     override func writeEnding(of item: Sequenced) {
         let ending = stream.ending(of: item)
-        if !ending.isEmpty { enqueue(ByteBuffer(bytes: ending), frames: 0) }
+        if !ending.isEmpty { enqueue(WireBytes(ending), frames: 0) }
     }
 
     private func perform(_ steps: [DialectStep]) {
@@ -112,15 +112,15 @@ final class StreamConnection: ClientConnection {
     }
 
     private func writeOrHold(_ text: [UInt8]) {
-        if head == nil { write(ByteBuffer(bytes: text)) } else { held.append(text) }
+        if head == nil { write(WireBytes(text)) } else { held.append(text) }
     }
 
     /// Writes the response head, then the output that was held back.
     private func start() {
         guard let head else { return }
         self.head = nil
-        write(ByteBuffer(bytes: head + stream.opening), frames: 0)
-        for text in held { write(ByteBuffer(bytes: text)) }
+        write(WireBytes(head + stream.opening), frames: 0)
+        for text in held { write(WireBytes(text)) }
         held = []
     }
 
@@ -130,7 +130,7 @@ final class StreamConnection: ClientConnection {
         held = []
         loop.counters.refused[.request] += 1
         let response = UpgradeRefusal.response(to: refusal, closing: true, fields: refusalFields)
-        write(ByteBuffer(bytes: response), frames: 0)
+        write(WireBytes(response), frames: 0)
         end()
     }
 
@@ -138,7 +138,7 @@ final class StreamConnection: ClientConnection {
 
     override func ping() {
         guard stage == .open, head == nil else { return }
-        guard isCongested else { return write(ByteBuffer(bytes: stream.heartbeat), frames: 0) }
+        guard isCongested else { return write(WireBytes(stream.heartbeat), frames: 0) }
         stalledHeartbeats += 1
         guard loop.settings.pingInterval * stalledHeartbeats > loop.settings.pongTimeout else { return }
         loop.counters[.unanswered] += 1
@@ -153,7 +153,7 @@ final class StreamConnection: ClientConnection {
         recordEnd(withCode: code, reason)
         discardBacklog()
         start()
-        write(ByteBuffer(bytes: stream.closeEvent(code: code, reason: reason)))
+        write(WireBytes(stream.closeEvent(code: code, reason: reason)))
         end()
     }
 

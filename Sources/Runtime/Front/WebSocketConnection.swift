@@ -153,6 +153,8 @@ final class WebSocketConnection: DuplexConnection {
             }
         }
         writePongs(&pongs, &pongCount)
+        // Count the size after decompression, for the reason given in `WireBytes`.
+        loop.counters[.bytesReceived] += UInt64(size)
         submit(&requests, charging: &noOps, size: size)
     }
 
@@ -168,17 +170,17 @@ final class WebSocketConnection: DuplexConnection {
 
     private func writePongs(_ pongs: inout [UInt8], _ count: inout Int) {
         guard count > 0 else { return }
-        writeReply(ByteBuffer(bytes: pongs), frames: count)
+        writeReply(WireBytes(pongs), frames: count)
         (pongs, count) = ([], 0)
     }
 
     // MARK: To the client
 
-    override func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
+    override func frame(_ opcode: Opcode, _ message: [UInt8]) -> WireBytes {
         loop.encoder.frame(opcode, message, window: window, counting: &loop.counters)
     }
 
-    override func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
+    override func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {
         body.frame(parts.body.opcode, head: parts.head, tail: parts.tail)
     }
 
@@ -195,7 +197,7 @@ final class WebSocketConnection: DuplexConnection {
         if let payload = waitingPing {
             var frame: [UInt8] = []
             FrameEncoder.pong(payload, into: &frame)
-            writeReply(ByteBuffer(bytes: frame))
+            writeReply(WireBytes(frame))
         }
         waitingPing = nil
     }
@@ -214,7 +216,7 @@ final class WebSocketConnection: DuplexConnection {
         unansweredPings += 1
         var frame: [UInt8] = []
         FrameEncoder.ping([], into: &frame)
-        write(ByteBuffer(bytes: frame))
+        write(WireBytes(frame))
     }
 
     override var answersPings: Bool { true }
@@ -224,7 +226,7 @@ final class WebSocketConnection: DuplexConnection {
     override func ping(_ number: UInt64) {
         var frame: [UInt8] = []
         FrameEncoder.ping(withUnsafeBytes(of: number.bigEndian, Array.init), into: &frame)
-        write(ByteBuffer(bytes: frame))
+        write(WireBytes(frame))
     }
 
     /// Extracts the ping's number from a pong's payload. Returns nil if the pong does not answer ``ping(_:)``.
@@ -265,7 +267,7 @@ final class WebSocketConnection: DuplexConnection {
     private func writeClose(_ code: CloseCode?, _ reason: String) {
         var frame: [UInt8] = []
         FrameEncoder.close(code, reason: reason, into: &frame)
-        write(ByteBuffer(bytes: frame))
+        write(WireBytes(frame))
         flush()
         if let connection { loop.directSender.disallow(connection) }
     }

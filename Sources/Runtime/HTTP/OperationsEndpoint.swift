@@ -74,9 +74,12 @@ extension FrontFigures {
                 "roost_client_messages_total", .counter, help: "Messages received from clients.",
                 counters[.messagesReceived]),
             Metric(
-                "roost_client_bytes_total", .counter, help: "Bytes received from clients.", counters[.bytesReceived]),
+                "roost_client_bytes_total", .counter, help: "Bytes received from clients, after decompression.",
+                counters[.bytesReceived]),
             Metric("roost_frames_sent_total", .counter, help: "Frames sent to clients.", counters[.framesSent]),
-            Metric("roost_bytes_sent_total", .counter, help: "Bytes sent to clients.", counters[.bytesSent]),
+            Metric(
+                "roost_bytes_sent_total", .counter, help: "Bytes sent to clients, before compression.",
+                counters[.bytesSent]),
             Metric(
                 "roost_event_encodings_total", .counter,
                 help: "Encoded messages; one encoding serves any number of receivers.",
@@ -92,10 +95,6 @@ extension FrontFigures {
                 "roost_compression_bytes_before_total", .counter,
                 help: "Size of the compressed messages before compression.",
                 counters[.bytesBeforeCompression]),
-            Metric(
-                "roost_compression_bytes_after_total", .counter,
-                help: "Size of the compressed messages after compression.",
-                counters[.bytesAfterCompression]),
             Metric(
                 "roost_inflate_refusals_total", .counter,
                 help: "Connections closed because a compressed message was damaged, or too large after decompression.",

@@ -68,6 +68,15 @@ package enum FrameEncoder {
         payload.withUnsafeBytes { bytes.append($0, combinedWith: mask) }
     }
 
+    /// The size of the header of an unmasked frame, in bytes.
+    package static func headerSize(payloadCount: Int) -> Int {
+        switch payloadCount {
+        case ...125: 2
+        case ...0xFFFF: 4
+        default: 10
+        }
+    }
+
     /// Appends the header of a frame. The caller appends the payload.
     package static func header(
         _ opcode: Opcode, isFinal: Bool = true, isCompressed: Bool = false, payloadCount: Int, mask: MaskingKey? = nil,

@@ -8,7 +8,7 @@ import WebSocket
 @Suite("The shared body of a large event")
 struct BodyCacheTests {
     private let encoding = EventEncoding(id: 200) { $0.record.message?.payload ?? [] }
-    private let body = SharedBody([1], isCompressed: false)
+    private let body = SharedBody([1], compressed: nil)
 
     private func parts(_ payload: [UInt8], time: UInt64 = 1, isSnapshot: Bool = false) throws -> EventParts {
         let message = Message(
@@ -55,12 +55,16 @@ struct BodyCacheTests {
     func frames(isCompressed: Bool, count: Int) throws {
         let text = Array(String(repeating: "large ", count: 1_000).utf8)
         var deflater = Deflater(window: .standard)
-        let body = SharedBody(isCompressed ? deflater.compress(text) : text, isCompressed: isCompressed)
+        let body = SharedBody(text, compressed: isCompressed ? deflater.compress(text) : nil)
         let own = [UInt8](repeating: 7, count: count)
         var assembler = MessageAssembler(role: .client, acceptsCompressed: true)
         for (head, tail) in [(own, []), ([], own), (own, own)] as [([UInt8], [UInt8])] {
             var frame = ByteBuffer()
-            for buffer in body.frame(.binary, head: head, tail: tail) { frame.writeImmutableBuffer(buffer) }
+            let pieces = body.frame(.binary, head: head, tail: tail)
+            for piece in pieces { frame.writeImmutableBuffer(piece.buffer) }
+            let plain = SharedBody(text, compressed: nil).frame(.binary, head: head, tail: tail)
+            let plainSize = plain.reduce(0) { $0 + $1.buffer.readableBytes }
+            #expect(pieces.reduce(0) { $0 + $1.uncompressedSize } == plainSize)
             var events: [MessageEvent] = []
             _ = try frame.withUnsafeReadableBytes { try assembler.receive($0, pausingAfter: .max, into: &events) }
             #expect(events == [.binary(head + text + tail)])

@@ -1,7 +1,6 @@
 import Broker
 import DequeModule
 import Model
-import NIOCore
 
 /// Output that waits until a congested client has read what is already queued.
 ///
@@ -18,18 +17,18 @@ final class Backlog {
     /// A client with this many entries in its backlog is disconnected. The broker keeps sending notices to a congested
     /// client, for example when the permissions of its topics change.
     fileprivate static let entryLimit = 250_000
-    /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB. A larger message is still
-    /// written whole.
+    /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB before compression. A larger
+    /// message is still written whole.
     fileprivate static let bytesPerTurn: UInt64 = 262_144
 
     fileprivate enum Entry {
         case notice(Notice, session: ConnectionID)
-        case bytes(ByteBuffer, frames: Int)
+        case bytes(WireBytes, frames: Int)
         /// One frame in several buffers. It is written or discarded as a whole.
-        case buffers([ByteBuffer])
+        case buffers([WireBytes])
         /// A reply to a request. A closing connection discards the other entries of its backlog, but still sends the
         /// replies.
-        case reply(ByteBuffer, frames: Int)
+        case reply(WireBytes, frames: Int)
     }
 
     fileprivate var entries = Deque<Entry>()
@@ -45,16 +44,16 @@ final class Backlog {
             switch entry {
             case .notice(.event(let item), _): count + item.record.payloadCount
             case .notice: count
-            case .bytes(let bytes, _), .reply(let bytes, _): count + bytes.readableBytes
-            case .buffers(let buffers): buffers.reduce(count) { $0 + $1.readableBytes }
+            case .bytes(let bytes, _), .reply(let bytes, _): count + bytes.count
+            case .buffers(let buffers): buffers.reduce(count) { $0 + $1.count }
             }
         }
     }
 
     /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
-    func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
+    func append(_ bytes: WireBytes, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
 
-    func append(buffers: [ByteBuffer]) { entries.append(.buffers(buffers)) }
+    func append(buffers: [WireBytes]) { entries.append(.buffers(buffers)) }
 
     /// Marks the output that was just added as a reply.
     func markLastAsReply() {

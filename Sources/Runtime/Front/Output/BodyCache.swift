@@ -6,37 +6,41 @@ import WebSocket
 
 /// The encoded body of a large event (``EventParts``). The output queues of all its receivers share the bytes.
 package struct SharedBody {
-    package let bytes: ByteBuffer
+    package let bytes: WireBytes
     /// Whether the bytes are the result of ``Deflater``.
     package let isCompressed: Bool
 
-    package init(_ bytes: [UInt8], isCompressed: Bool) {
-        self.bytes = ByteBuffer(bytes: bytes)
-        self.isCompressed = isCompressed
+    /// - Parameter compressed: the compressed form of `text`; nil to send `text` as it is.
+    package init(_ text: [UInt8], compressed: [UInt8]?) {
+        bytes = WireBytes(ByteBuffer(bytes: compressed ?? text), uncompressedSize: text.count)
+        isCompressed = compressed != nil
     }
 
     /// Returns the buffers of a final, unmasked WebSocket frame. The payload is `head`, then this body, then `tail`.
     ///
     /// If the body is compressed, it is used as it is, and `head` and `tail` are added to its DEFLATE stream as
     /// uncompressed blocks. This is valid because the body refers to no earlier data, and ends at a block boundary.
-    package func frame(_ opcode: Opcode, head: [UInt8], tail: [UInt8]) -> [ByteBuffer] {
-        var (head, tail) = (head, tail)
+    package func frame(_ opcode: Opcode, head: [UInt8], tail: [UInt8]) -> [WireBytes] {
+        var (sentHead, sentTail) = (head, tail)
         if isCompressed {
-            head = Self.storedBlocks(head)
+            sentHead = Self.storedBlocks(head)
             // Every compressed message ends with an empty block that lacks its last four bytes (RFC 7692 §7.2.1). The
             // body was compressed as a whole message, so it ends that way too. Complete the body's last block with
             // those four bytes, add the tail, and end with a new shortened empty block.
-            if !tail.isEmpty { tail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
+            if !tail.isEmpty { sentTail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
-        let count = head.count + bytes.readableBytes + tail.count
+        let count = sentHead.count + bytes.count + sentTail.count
         FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: count, into: &header)
-        return buffers(head: header + head, tail: tail)
+        let plainHeaderSize = FrameEncoder.headerSize(payloadCount: head.count + bytes.uncompressedSize + tail.count)
+        let start = WireBytes(ByteBuffer(bytes: header + sentHead), uncompressedSize: plainHeaderSize + head.count)
+        let end = WireBytes(ByteBuffer(bytes: sentTail), uncompressedSize: tail.count)
+        return [start, bytes, end].filter { $0.count > 0 }
     }
 
     /// Returns `head`, this body and `tail` as buffers, without a WebSocket frame. Empty buffers are left out.
-    package func buffers(head: [UInt8], tail: [UInt8]) -> [ByteBuffer] {
-        [ByteBuffer(bytes: head), bytes, ByteBuffer(bytes: tail)].filter { $0.readableBytes > 0 }
+    package func buffers(head: [UInt8], tail: [UInt8]) -> [WireBytes] {
+        [WireBytes(head), bytes, WireBytes(tail)].filter { $0.count > 0 }
     }
 
     /// Wraps bytes in DEFLATE blocks without compression (RFC 1951 §3.2.4).
@@ -60,7 +64,8 @@ package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
     /// The maximum size of the cache: 16 MiB. The size includes both the encoded bodies and their original messages.
-    /// Above this size, the oldest bodies are dropped. The newest body always stays.
+    /// Above this size, the oldest bodies are dropped. The newest body always stays. A body counts with its
+    /// uncompressed size, because the metrics show when a dropped body is encoded again.
     package static let byteLimit = 16 << 20
 
     private struct Entry {
@@ -69,7 +74,7 @@ package struct BodyCache {
         let window: DeflateWindow?
         let body: SharedBody
 
-        var byteCount: Int { item.record.payloadCount + body.bytes.readableBytes }
+        var byteCount: Int { item.record.payloadCount + body.bytes.uncompressedSize }
     }
 
     /// Oldest first.

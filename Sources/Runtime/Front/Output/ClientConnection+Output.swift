@@ -8,25 +8,25 @@ extension ClientConnection {
     var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
 
     /// Writes frames that only this connection receives.
-    func write(_ bytes: ByteBuffer, frames: Int = 1) {
+    func write(_ bytes: WireBytes, frames: Int = 1) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
         enqueue(bytes, frames: frames)
     }
 
     /// Queues bytes that contain `frames` frames. The buffer may be shared with other connections.
-    func enqueue(_ bytes: ByteBuffer, frames: Int = 1) {
+    func enqueue(_ bytes: WireBytes, frames: Int = 1) {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
-        count(bytes.readableBytes, frames)
+        count(bytes.uncompressedSize, frames)
         if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
-        outbound.queue.append(bytes)
-        outbound.queuedBytes += bytes.readableBytes
+        outbound.queue.append(bytes.buffer)
+        outbound.queuedBytes += bytes.count
         sendOrScheduleQueue()
     }
 
     /// Writes one frame that consists of several buffers. The buffers may be shared with other connections.
-    func write(buffers: [ByteBuffer]) {
+    func write(buffers: [WireBytes]) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
         enqueue(buffers: buffers)
@@ -34,14 +34,15 @@ extension ClientConnection {
 
     /// Queues all buffers of one frame before sending any of them. Sending can trigger other output, such as a pong,
     /// and that output must not end up in the middle of the frame.
-    func enqueue(buffers: [ByteBuffer]) {
+    func enqueue(buffers: [WireBytes]) {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
-        let size = buffers.reduce(0) { $0 + $1.readableBytes }
-        count(size, 1)
+        count(buffers.reduce(0) { $0 + $1.uncompressedSize }, 1)
         if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
-        outbound.queue += buffers
-        outbound.queuedBytes += size
+        for bytes in buffers {
+            outbound.queue.append(bytes.buffer)
+            outbound.queuedBytes += bytes.count
+        }
         sendOrScheduleQueue()
     }
 
@@ -56,11 +57,11 @@ extension ClientConnection {
     }
 
     /// Queues the rest of a shared buffer after a direct `send` accepted only `count` bytes.
-    func queueRest(of bytes: ByteBuffer, after count: Int, frames: Int) {
+    func queueRest(of bytes: WireBytes, after count: Int, frames: Int) {
         guard stage == .open, let connection, transport != nil else { return }
-        self.count(bytes.readableBytes, frames)
+        self.count(bytes.uncompressedSize, frames)
         loop.directSender.disallow(connection)
-        var rest = bytes
+        var rest = bytes.buffer
         rest.moveReaderIndex(forwardBy: count)
         outbound.queue.append(rest)
         outbound.queuedBytes += rest.readableBytes

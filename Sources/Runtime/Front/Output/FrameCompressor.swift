@@ -27,9 +27,12 @@ struct FrameCompressor: ~Copyable {
     /// client does not use compression.
     mutating func frame(
         _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
-    ) -> ByteBuffer {
-        let compressed = compress(message, window: window, counting: &counters)
-        return whole(opcode, compressed ?? message, isCompressed: compressed != nil)
+    ) -> WireBytes {
+        guard let compressed = compress(message, window: window, counting: &counters) else {
+            return WireBytes(whole(opcode, message, isCompressed: false))
+        }
+        let size = FrameEncoder.headerSize(payloadCount: message.count) + message.count
+        return WireBytes(whole(opcode, compressed, isCompressed: true), uncompressedSize: size)
     }
 
     /// Compresses a message. Returns nil if it must be sent uncompressed.
@@ -43,11 +46,9 @@ struct FrameCompressor: ~Copyable {
             case .standard: standard.compress(message)
             case .narrow: narrow.compress(message)
             }
-        let isSmaller = compressed.count < message.count
         counters[.compressions] += 1
         counters[.bytesBeforeCompression] += UInt64(message.count)
-        counters[.bytesAfterCompression] += UInt64(isSmaller ? compressed.count : message.count)
-        return isSmaller ? compressed : nil
+        return compressed.count < message.count ? compressed : nil
     }
 
     /// A final, unmasked frame with a payload.

@@ -1,5 +1,4 @@
 import Model
-import NIOCore
 import Synchronization
 
 /// A cache of recent frames, shared by all loops, so that each message is encoded only once per node.
@@ -11,14 +10,14 @@ package final class FrameExchange: Sendable {
     /// Number of cells.
     static let cellCount = 128
     /// Maximum size of a cached frame in bytes. With this limit, the whole cache takes at most 8 MiB. Each loop encodes
-    /// larger frames itself.
+    /// larger frames itself. The limit applies to the uncompressed size, because the metrics count those encodings.
     static let frameLimit = 65_536
 
     private let cells: [Cell]
     private let isShared: Bool
 
     private final class Cell: Sendable {
-        let held = Mutex<(sequence: UInt64, form: WireForm, bytes: ByteBuffer)?>(nil)
+        let held = Mutex<(sequence: UInt64, form: WireForm, bytes: WireBytes)?>(nil)
     }
 
     /// - Parameter loops: number of loops in the node. The cache is disabled if there is only one.
@@ -36,12 +35,12 @@ package final class FrameExchange: Sendable {
     /// Returns a message in the encoding `form`, from the cache or by calling `encode`.
     ///
     /// If another loop is encoding the same message, this call waits for the result.
-    func bytes(of sequence: UInt64, in form: WireForm, encode: () -> ByteBuffer) -> ByteBuffer {
+    func bytes(of sequence: UInt64, in form: WireForm, encode: () -> WireBytes) -> WireBytes {
         guard isShared else { return encode() }
         return cells[Self.cell(of: sequence, form)].held.withLock { held in
             if let held, held.sequence == sequence, held.form == form { return held.bytes }
             let bytes = encode()
-            if bytes.readableBytes <= Self.frameLimit { held = (sequence, form, bytes) }
+            if bytes.uncompressedSize <= Self.frameLimit { held = (sequence, form, bytes) }
             return bytes
         }
     }

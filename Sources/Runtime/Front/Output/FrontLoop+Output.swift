@@ -77,10 +77,11 @@ extension FrontLoop {
         guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {
-            batch.bytes(in: form)?.withUnsafeReadableBytes { bytes in
+            guard let frames = batch.bytes(in: form) else { continue }
+            frames.buffer.withUnsafeReadableBytes { bytes in
                 let result = directSender.send(bytes, to: members, of: list, in: form, batches: &batches)
                 counters[.framesSent] += result.sent * UInt64(batch.frameCount)
-                counters[.bytesSent] += result.sent * UInt64(bytes.count)
+                counters[.bytesSent] += result.sent * UInt64(frames.uncompressedSize)
                 rest += result.rest
             }
         }

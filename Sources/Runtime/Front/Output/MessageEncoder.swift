@@ -1,6 +1,5 @@
 import Dialects
 import Model
-import NIOCore
 import WebSocket
 
 /// A message that is encoded once and shared by all subscribers with the same ``WireForm``. The value is discarded when
@@ -8,10 +7,10 @@ import WebSocket
 struct SharedEvent {
     let item: Sequenced
     /// The bytes that every subscriber gets. Nil if each frame contains its own subscription ID (``WireForm/branch``).
-    let bytes: ByteBuffer?
+    let bytes: WireBytes?
     /// Caches the encoded message for subscribers whose frames contain a subscription ID.
     fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
-    fileprivate var branchFrames: [BranchFrameKey: ByteBuffer] = [:]
+    fileprivate var branchFrames: [BranchFrameKey: WireBytes] = [:]
 }
 
 /// The key for caching encoded frames. Subscriptions with the same key get the same frame.
@@ -58,7 +57,7 @@ final class MessageEncoder {
     /// Encodes a message for all subscribers that use the given output format. Reuses the bytes if another event loop
     /// has just encoded the message in the same way.
     func encode(_ item: Sequenced, in form: WireForm.Index, counting counters: inout FrontCounters) -> SharedEvent {
-        let bytes: ByteBuffer?
+        let bytes: WireBytes?
         switch forms[Int(form)] {
         case .frame(let encoding, let window):
             bytes = exchange.bytes(of: item.sequence, in: .frame(encoding, window: window)) {
@@ -68,7 +67,7 @@ final class MessageEncoder {
         case .unframed(let encoding), .stream(let encoding):
             bytes = exchange.bytes(of: item.sequence, in: .unframed(encoding)) {
                 counters[.encodings] += 1
-                return ByteBuffer(bytes: encoding.encode(item))
+                return WireBytes(encoding.encode(item))
             }
         case .branch: bytes = nil
         }
@@ -79,7 +78,7 @@ final class MessageEncoder {
     /// frame in `event`, so that other subscriptions can reuse them.
     func frame(
         of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, counting counters: inout FrontCounters
-    ) -> ByteBuffer {
+    ) -> WireBytes {
         let key = BranchFrameKey(form: form, window: window)
         if let known = event.branchFrames[key] { return known }
         let body: [UInt8]
@@ -100,7 +99,7 @@ final class MessageEncoder {
     /// Creates the WebSocket frame of a message that goes to only one client.
     func frame(
         _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
-    ) -> ByteBuffer {
+    ) -> WireBytes {
         compressor.frame(opcode, message, window: window, counting: &counters)
     }
 
@@ -111,7 +110,7 @@ final class MessageEncoder {
         counters[.encodings] += 1
         let text = parts.body.encode(parts.item)
         let compressed = compressor.compress(text, window: window, counting: &counters)
-        let body = SharedBody(compressed ?? text, isCompressed: compressed != nil)
+        let body = SharedBody(text, compressed: compressed)
         bodyCache.insert(body, of: parts, window: window)
         return body
     }

@@ -1,5 +1,4 @@
 import Broker
-import NIOCore
 
 /// The output batches that one event loop has not sent yet. Each subscriber list (see ``Hub``) has at most one.
 ///
@@ -59,20 +58,20 @@ final class SharedBatch {
     private(set) var frameCount = 0
     private(set) var byteCount = 0
     /// The concatenated frames for each encoding; nil if no connection uses that encoding.
-    private var bytes: [ByteBuffer?] = []
+    private var bytes: [WireBytes?] = []
     /// The subscribers that do not get this batch. They get each frame through their own queues instead.
     private(set) var excluded: Set<ConnectionID> = []
 
     /// All frames of the batch in one encoding.
-    func bytes(in form: WireForm.Index) -> ByteBuffer? {
+    func bytes(in form: WireForm.Index) -> WireBytes? {
         Int(form) < bytes.count ? bytes[Int(form)] : nil
     }
 
     /// Adds the frame of a message in one encoding.
-    func append(_ frame: ByteBuffer, in form: WireForm.Index) {
+    func append(_ frame: WireBytes, in form: WireForm.Index) {
         while bytes.count <= Int(form) { bytes.append(nil) }
-        byteCount += frame.readableBytes
-        if bytes[Int(form)]?.writeImmutableBuffer(frame) == nil { bytes[Int(form)] = frame }
+        byteCount += frame.count
+        if bytes[Int(form)]?.append(frame) == nil { bytes[Int(form)] = frame }
     }
 
     /// Adds one to the batch's message count. Call it once per message, after the message has been appended in every
