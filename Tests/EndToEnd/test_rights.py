@@ -151,3 +151,16 @@ def test_anonymous_clients_own_only_the_topics_that_one_of_them_created(tmp_path
             with pytest.raises(Refused, match="AUTH_REQUIRED"):
                 visitor.ask(method, topicName="ownerless")
             visitor.ask(method, topicName="own")
+
+
+def test_a_token_cannot_claim_the_group_that_marks_anonymous_topics(tmp_path, connect_client):
+    with Cluster(1, *auth_flags(tmp_path), "--anonymous", "user", token=token("root", ["admin"])) as (node,):
+        admin = connect_client(node, token("root", ["admin"], groups=["$anonymous"]))
+        mallory = connect_client(node, token("mallory", ["user"], groups=["$anonymous"]))
+        visitor = connect_client(node)
+        admin.create("ownerless", owner="", permission=127 << 7)
+        with pytest.raises(Refused, match="AUTH_REQUIRED"):
+            visitor.history("ownerless")
+        visitor.create("own", permission=127 << 7 | 127 << 14)
+        with pytest.raises(Refused, match="PERMISSION_DENIED"):
+            mallory.history("own")

@@ -288,8 +288,10 @@ extension Principal {
     /// client is an admin. The reason: while authentication is off, every client is an anonymous admin. Topics from
     /// that time must not belong to all anonymous clients once authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
+        let groups = groups.filter { $0 != TopicDefinition.anonymousGroup }
         guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
-        return isAnonymous && !roles.contains(AccessPolicy.admin) ? groups + [TopicDefinition.anonymousGroup] : groups
+        let isForAnonymous = isAnonymous && !isForeign && !roles.contains(AccessPolicy.admin)
+        return isForAnonymous ? groups + [TopicDefinition.anonymousGroup] : groups
     }
 
     /// Whether the token's `topics` claim allows the action. True if the token has no such claim.
@@ -326,7 +328,7 @@ extension TopicRights {
 
 extension TopicDefinition {
     /// The group that marks a topic as owned by all anonymous clients. A topic that has an empty owner name and lacks
-    /// this group belongs to nobody.
+    /// this group belongs to nobody. The group has no members, even if a token lists it.
     fileprivate static let anonymousGroup = "$anonymous"
 
     /// The rights that apply to rows.
@@ -361,7 +363,9 @@ extension TopicDefinition {
         let mask = settings.permission
         var rights = mask.guest
         if isOwned(by: principal) { rights.formUnion(mask.owner) }
-        if principal.groups.contains(where: { groups.contains($0) }) { rights.formUnion(mask.group) }
+        if principal.groups.contains(where: { groups.contains($0) && $0 != Self.anonymousGroup }) {
+            rights.formUnion(mask.group)
+        }
         return rights
     }
 

@@ -30,9 +30,9 @@ final class TopicHandler {
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = context.access.reservation(of: create.name, for: session.principal)
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
-        let groups =
-            context.access.isAdmin(session.principal)
-            ? session.principal.groups : session.principal.groups(forTopicOf: defaultOwner)
+        // A topic gets all groups of an admin, even if the admin creates it for another user.
+        let groups = session.principal.groups(
+            forTopicOf: access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
             groups: reservation.map { [$0.owner] } ?? groups,
