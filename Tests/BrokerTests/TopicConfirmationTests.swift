@@ -182,6 +182,15 @@ struct TopicConfirmationTests {
         #expect(replies(left) == earlier + ["changed vault"])
     }
 
+    @Test("confirm an unchanged public mask without a slow peer")
+    func unchangedPublicMask() throws {
+        left.send(create(.standard), from: alice)
+        try exchange()
+        left.send(change(to: .standard), from: alice)
+        try exchange(for: 2_200, recordsOf: [right])
+        #expect(replies(left) == ["created vault", "changed vault"])
+    }
+
     @Test("confirm a private topic without a peer whose disk is full")
     func unwritablePeer() {
         let peers = LivingPeers(runs: [right.ledger.home], unwritable: [right.ledger.home.node])

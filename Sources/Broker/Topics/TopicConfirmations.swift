@@ -16,8 +16,9 @@ import Model
 /// confirms all writes that were made before the round began.
 ///
 /// A round normally stops waiting for a slow peer after a timeout, and its writes succeed. That is not safe for a write
-/// that *restricts access*: one that creates a private topic or takes rights away. The client would go on to publish
-/// secrets, while the slow peer still lets others read them. Such a write waits longer, and then fails.
+/// that *restricts access*: one that creates a private topic, makes a topic private, or takes rights on a private topic
+/// away. The client would go on to publish secrets, while the slow peer still lets others read them. Such a write waits
+/// longer, and then fails.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
@@ -46,14 +47,14 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// Whether the write sets a permission mask that may take rights away.
+        /// Whether the write sets a private permission mask that may take rights away.
         let removesRights: Bool
         /// True if the round timed out before a reachable peer confirmed it.
         var isInDoubt = false
 
         fileprivate var restrictsAccess: Bool {
             guard case .topicCreated = reply else { return removesRights }
-            return !topic.definition.settings.permission.guest.contains(.read)
+            return topic.definition.settings.permission.isPrivate
         }
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
@@ -192,6 +193,11 @@ struct TopicConfirmations {
             start: now, restrictsAccess: restrictsAccess,
             unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
+}
+
+extension PermissionMask {
+    /// Whether some users may not read the topic.
+    var isPrivate: Bool { !guest.contains(.read) }
 }
 
 extension TopicDefinition {

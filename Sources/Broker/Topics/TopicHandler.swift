@@ -173,9 +173,9 @@ final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // An unchanged mask counts as a removal, because the client may be repeating a removal that was not confirmed.
+        // An unchanged private mask counts too, because the client may be repeating a change that was not confirmed.
         let old = definition.settings.permission
-        let removesRights = permission.map { $0 == old || !$0.covers(old) } ?? false
+        let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
             .topicChanged($0)
         }
