@@ -17,8 +17,8 @@ final class Backlog {
     /// A client with this many entries in its backlog is disconnected. The broker keeps sending notices to a congested
     /// client, for example when the permissions of its topics change.
     fileprivate static let entryLimit = 250_000
-    /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB before compression. A larger
-    /// message is still written whole.
+    /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB before compression. A
+    /// larger message is still written whole.
     fileprivate static let bytesPerTurn: UInt64 = 262_144
 
     fileprivate enum Entry {
