@@ -32,7 +32,7 @@ final class TopicHandler {
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
         // A topic gets all groups of an admin, even if the admin creates it for another user.
         let groups = session.principal.groups(
-            forTopicOf: access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
+            forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
             groups: reservation.map { [$0.owner] } ?? groups,
