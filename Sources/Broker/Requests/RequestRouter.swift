@@ -28,15 +28,14 @@ package struct RequestRouter {
     private var responders: [TopicName: LoadBalancer<Responder>] = [:]
     /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
     private var clients: [ConnectionID: Client] = [:]
-    /// The number of responders that this loop has announced.
+    /// Counts the responders that this event loop has announced to the cluster.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
 
     private struct Client {
-        /// The topics whose requests this client answers. The value is true once the subscription is active. Only then
-        /// does the client receive requests.
+        /// The topics whose requests this client answers. The value becomes true when the subscription is active and
+        /// the client can receive requests.
         var registrations: [TopicName: Bool] = [:]
-        /// The numbers of the requests that the client has sent and that are still pending. They are keys of
-        /// `requests`.
+        /// The client's own pending requests, as keys of `requests`.
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
@@ -64,7 +63,7 @@ package struct RequestRouter {
 
     // MARK: Asking
 
-    /// Returns nil if the connection may send this request, and the refusal otherwise.
+    /// Checks a new request against the limits. Returns the error for the client, or nil if the request is allowed.
     package func refusal(of command: Command.Ask, from connection: ConnectionID, user: String) -> Refusal? {
         guard command.timeout > .zero, command.timeout <= settings.longestRequest else {
             return .invalidMessage(
@@ -96,10 +95,9 @@ package struct RequestRouter {
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
-        // No responder is known, but one may have just subscribed. Its announcement could still be in this loop's
-        // message queue, because a loop reads its sockets first. So instead of failing the request, the loop sends
-        // itself a message, which queues behind the announcement. When it arrives, the loop looks for a responder
-        // again.
+        // A responder may have just subscribed, and its announcement may still be waiting in this event loop's inbox.
+        // So do not fail the request yet. Add a message to the end of the inbox, and look for a responder again when
+        // that message arrives.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }
@@ -130,7 +128,8 @@ package struct RequestRouter {
         }
         responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
         requests[number]!.responder = address
-        // Only nodes with wire version 11 or later announce a generation, and only they can compare permissions.
+        // Nodes older than wire version 11 cannot compare permissions. They also announce no topic generation, which is
+        // how this check recognizes them.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
@@ -362,10 +361,12 @@ package struct RequestRouter {
 
     // MARK: Answering
 
-    /// Checks the presence limits before a connection becomes a responder, because each responder needs a presence
-    /// entry. Returns nil if there is room, or if the connection already responds on this topic.
+    /// Checks whether a connection may become a responder. Each responder uses a presence entry, so the presence limits
+    /// apply.
     ///
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
+    /// - Returns: the error for the client; nil if there is room or the connection is already a responder for the
+    ///   topic.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.registrations[name] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -486,8 +487,8 @@ package struct RequestRouter {
         endOpen(number, of: connection, &turn)
     }
 
-    /// Handles a part of an answer that did not reach the requester. Further parts would leave a gap in the answer, so
-    /// the responder may not send them. The request then times out.
+    /// Cancels a request on the responder's side after part of the answer was lost, so that the requester never gets an
+    /// answer with a hole in it. The requester sees a timeout.
     package mutating func replyLost(_ id: RequestID, from session: String, _ sessions: Sessions, _ turn: inout Turn) {
         for connection in clients.keys.sorted() {
             withdrawn(id, from: connection, session: session, sessions, &turn)
@@ -509,7 +510,8 @@ package struct RequestRouter {
 /// A connection that answers a topic's requests.
 private struct Responder: Assignee {
     let address: ConnectionAddress
-    /// The generation of the topic to which the responder subscribed; nil if its node is too old to announce it.
+    /// The topic's generation at the time when the responder subscribed. Nodes that run an older version of Roost do
+    /// not report it.
     let generation: UInt32?
     /// The requests from this loop's clients that the responder must still answer.
     var requests: Set<UInt64> = []
@@ -517,8 +519,8 @@ private struct Responder: Assignee {
     var load: Int { requests.count }
     var isResting: Bool { false }
 
-    /// Whether the responder may get requests for the given generation of the topic. If a topic is deleted and created
-    /// again, the new generation can belong to another user.
+    /// Whether the responder subscribed to the given generation of the topic. A topic that is deleted and created again
+    /// may have a new owner, so responders of the old topic must not get its requests.
     func serves(generation wanted: UInt32) -> Bool { generation == nil || generation == wanted }
 }
 
@@ -539,7 +541,7 @@ private struct PendingRequest {
     var tried: Set<String> = []
     /// Whether any responder declined because it was busy.
     var hasMetBusy = false
-    /// Whether any responder's loop declined because its copy of the permissions differs.
+    /// Whether a responder's event loop declined the request because it sees different permissions for the topic.
     var hasMetOtherPermissions = false
     /// When the current pause ends; nil if the request is not pausing.
     var pauseEnd: MonotonicTime?

@@ -3,7 +3,8 @@ import Model
 /// Identifies the permissions of a topic. Two event loops with equal values give every user the same rights.
 package struct TopicPermissions: Equatable, Sendable {
     package let generation: UInt32
-    /// The stamp of the topic's creation. It identifies the owner and the groups, because the creation sets them.
+    /// When and where the topic was created. The owner and the groups are set at creation, so equal stamps imply the
+    /// same owner and groups.
     private let creation: Stamp
     private let mask: PermissionMask
 

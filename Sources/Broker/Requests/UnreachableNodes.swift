@@ -1,6 +1,6 @@
 import Model
 
-/// Living nodes that this node cannot reach, and when each became unreachable.
+/// The nodes that are considered alive but that this node cannot reach, and when each became unreachable.
 struct UnreachableNodes {
     private(set) var nodes: Set<NodeID> = []
     private var since: [NodeID: MonotonicTime] = [:]

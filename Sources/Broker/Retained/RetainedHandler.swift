@@ -12,19 +12,18 @@ final class RetainedHandler {
         self.reads = reads
     }
 
-    /// If the message has the ``RetainedMessage/marker`` header, stores it as its topic's retained message. Returns the
-    /// refusal if that fails. Tables have no retained message, because each of their rows has its own permissions.
+    /// Stores the message as its topic's retained message, if it has the ``RetainedMessage/marker`` header. Returns the
+    /// error if that fails. Writes to a table are never retained, because each row has its own permissions.
     ///
-    /// Call this before the message gets its sequence number, so that the row in `$retained` is written first. An
-    /// acknowledgement of the message then confirms the row too. Also, a client that subscribes just after the message
-    /// was delivered always finds the row.
+    /// Call this before the message gets its sequence number. The retained copy then precedes the message in the log,
+    /// so the copy exists by the time the message is acknowledged or delivered.
     func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = context.topics[draft.topic]?.definition.generation else { return nil }
         return context.ledger.retain(draft, generation: generation)
     }
 
-    /// Deletes the retained message of a deleted topic. A failure is harmless: the row records the topic's generation,
-    /// and readers ignore rows of deleted generations.
+    /// Deletes the retained message of a deleted topic. A failure is harmless, because readers ignore a retained
+    /// message whose topic has been deleted, even if the name is used again.
     func deleteRetained(of name: TopicName) {
         if context.topics.index(of: .retained) != nil {
             _ = context.ledger.publish([RetainedMessage.deletion(of: name)])
@@ -78,8 +77,7 @@ final class RetainedHandler {
         turn.emit(.read(id, read))
     }
 
-    /// Handles the result of reading a retained message from the table `$retained`. The message belongs to the first
-    /// topic in `lookup.names`.
+    /// Handles the result of reading the retained message of the first topic in `lookup.names`.
     func retainedRead(
         _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
     ) {
@@ -104,8 +102,8 @@ final class RetainedHandler {
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Whether a retained message may still be sent. Returns false if a newer message replaced it during the lookup:
-    /// the subscriber gets the newer one from the live stream, and must not get the old one afterwards.
+    /// Whether a retained message that a lookup found may still be sent. If a newer message replaced it during the
+    /// lookup, the subscriber receives the newer one live. The old one must not arrive after that.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = context.topics.index(of: retained.message.topic) else { return false }
         return context.topics[topic].retainedSequence <= retained.row.sequence

@@ -2,9 +2,11 @@ import Model
 
 /// The message that a topic keeps for new subscribers, as in MQTT 5.0 §3.3.1.3.
 ///
-/// The message is stored as a row of the table `$retained`, keyed by the topic's name. As a result, the topic's
-/// retention does not remove it, and all nodes agree on it. A row's value must be JSON, but the message's content can
-/// be any bytes. So the content is stored in the row's first header. The message's own headers come after that header.
+/// It is stored as a row of the table `$retained`, keyed by the topic's name. This way, it outlives the topic's
+/// retention period, and all nodes agree on it.
+///
+/// The payload can be any bytes, but a row's value must be JSON. The row therefore holds the payload in its first
+/// header, followed by the message's own headers.
 package struct RetainedMessage: Sendable {
     /// A message with this header replaces the retained message of its topic. If its payload is empty, the retained
     /// message is deleted instead.
@@ -41,8 +43,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the `$retained` row for a message that has the ``marker`` header. The row drops that header and adds one
-    /// that holds the message's content, so the number of headers does not grow.
+    /// Builds the `$retained` row for a message. The row replaces the ``marker`` header with a header that holds the
+    /// payload, so the number of headers does not grow.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)
@@ -86,7 +88,7 @@ struct RetainedLookup {
     static let messageLimit = 32
 
     let reference: RequestReference
-    /// The topics whose rows are still to be read.
+    /// The topics whose retained messages have not been read yet.
     var names: ArraySlice<TopicName>
     var page: RetainedPage
 }

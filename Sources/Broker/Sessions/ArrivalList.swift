@@ -63,7 +63,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
 
 typealias ConnectionList = ArrivalList<ConnectionID>
 
-/// An optional list that becomes nil when its last element is removed.
+/// Operations on an optional list in which nil stands for the empty list.
 extension Optional {
     mutating func append<Element>(_ element: Element) where Wrapped == ArrivalList<Element> {
         if self == nil { self = ArrivalList() }

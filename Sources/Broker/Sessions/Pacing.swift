@@ -44,8 +44,7 @@ package struct Pacing {
         return true
     }
 
-    /// Resumes reading from a paused connection. If the connection is still over its limit because of requests read
-    /// earlier, extends the pause instead.
+    /// Ends a pause in reading from a connection, or extends the pause if the connection is still over its rate limit.
     package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
         guard paces[connection] != nil else { return }
         if let later = paces[connection]!.release(at: turn.now.monotonic) {

@@ -1,13 +1,13 @@
 import DequeModule
 import Model
 
-/// Defers the reply to a ``UserInstruction`` until the instruction is in the queue to every reachable node.
+/// Defers the reply to a ``UserInstruction`` until the instruction has been queued for every reachable node.
 ///
-/// An instruction can take a user's access away. So its sender must not be told of success if it was dropped.
+/// An instruction can revoke a user's access, so the sender must get an error if the instruction is dropped.
 struct PendingInstructions {
     /// The requests that wait for their replies, oldest first.
     private var waiting = Deque<(connection: ConnectionID, reference: RequestReference)>()
-    /// How many of the oldest requests may have lost their instruction.
+    /// The number of requests at the front of `waiting` whose instructions may have been dropped.
     private var doubtfulCount = 0
 
     /// Adds a request whose instruction has just been sent.
@@ -16,7 +16,8 @@ struct PendingInstructions {
         turn.emit(.confirmSending)
     }
 
-    /// Notes that an instruction could not be queued. Instructions have no ids, so all waiting requests fail.
+    /// Notes that an instruction could not be queued. There is no way to tell which one, so all waiting requests will
+    /// fail.
     mutating func noteLoss() { doubtfulCount = waiting.count }
 
     /// Answers the oldest request.

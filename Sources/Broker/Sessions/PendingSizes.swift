@@ -1,7 +1,7 @@
 import Model
 
-// Estimates of the memory that waiting requests hold, in bytes. An estimate covers the parts of a request whose size
-// the client controls. It counts towards ``ShardSettings/pendingBytesPerConnection``.
+// Estimates of the memory that pending requests use, in bytes. They cover only the data whose size the client controls,
+// and count towards ``ShardSettings/pendingBytesPerConnection``.
 
 extension RequestReference {
     var pendingBytes: Int { id?.count ?? 0 }
@@ -20,7 +20,7 @@ extension [TopicFilter] {
 }
 
 extension ConsumerSubscription.ID {
-    /// The estimated memory of the id, plus about 128 bytes for the result of subscribing.
+    /// The estimated memory of this subscription id, plus about 128 bytes for the result of the subscribe request.
     var pendingBytes: Int { 128 + filter.pendingBytes + (group?.utf8.count ?? 0) }
 }
 
@@ -39,8 +39,8 @@ extension TopicRead {
 }
 
 extension SubscribeTask {
-    /// The estimated memory of the task. The value stays the same while the task exists. It excludes the selector and a
-    /// wildcard's cursors, because those have their own limits.
+    /// The estimated memory of the task, which never changes. The message selector and the cursors of a wildcard
+    /// subscription are not included, because they have their own limits.
     var pendingBytes: Int {
         var bytes = filter.pendingBytes + reference.pendingBytes
         bytes += channel.identity?.state.count ?? 0

@@ -9,10 +9,9 @@ import Model
 /// Holds that are less than ``calm`` apart count as one period of overload, called an *excess*. The client gets one
 /// error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// A period of overload ends once reading from the connection has not been paused for this duration.
+    /// How long a connection must go without being throttled before its period of overload counts as over.
     static let calm: Duration = .milliseconds(250)
-    /// The shortest time for which reading from the connection is paused. This avoids setting a timer for each request
-    /// at high rates.
+    /// The minimum length of a pause in reading. Without it, a fast client would need a new timer for every request.
     static let shortestHold: Duration = .milliseconds(10)
 
     let perSecond: Int
@@ -41,8 +40,9 @@ struct RequestPace {
         return .hold(until: max(bucket.debtEnds, now + Self.shortestHold), beginsExcess: isNew)
     }
 
-    /// Ends a pause in reading. If more requests were counted during the pause, extends the pause instead and returns
-    /// its new end time.
+    /// Ends a pause in reading, or extends it if the connection is still over its rate limit.
+    ///
+    /// - Returns: the new end of the pause; nil if the pause is over.
     mutating func release(at now: MonotonicTime) -> MonotonicTime? {
         guard bucket.debtEnds <= now else { return bucket.debtEnds }
         isHeld = false

@@ -9,7 +9,7 @@ package struct Session {
     /// The client's protocol, as shown to operators.
     let dialect: String
     var address: AddressKey = 0
-    /// Whether the client was warned that its token will expire soon.
+    /// Whether the client has been warned that its token will expire soon.
     var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The session's wildcard filters.
@@ -22,27 +22,28 @@ package struct Session {
     /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
     /// limit for selectors, which the main session tracks.
     var selectors = SelectorStore()
-    /// If this is an additional session on a connection (a branch), the id of that connection. Nil for a main session.
+    /// The connection that this session shares with a main session; nil if this is the main session.
     let root: ConnectionID?
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
-    /// True until the client logs in. In this state, logging in is the only thing that it can do.
+    /// True until the client logs in. Until then, all other requests are refused.
     var isUnauthenticated = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
-    /// The memory held by waiting requests that are not in ``reads``, in bytes.
+    /// The memory held by pending requests, in bytes. Queued reads are counted separately, in ``reads``.
     private var heldBytes = 0
     /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
     /// answered. It is reset when `count` reaches 0.
     private var consumerRequests = (count: 0, bytes: 0)
-    /// The number of start positions that the session's wildcard subscriptions hold during their setup. Each queued
-    /// read of a start position also counts as one. See ``ShardSettings/pendingStartsPerConnection``.
+    /// The number of start positions held by wildcard subscriptions that are being set up, one for each matching topic.
+    /// A position counts twice while it waits to be read from the log. See
+    /// ``ShardSettings/pendingStartsPerConnection``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
-    /// The local sequence number of the last record that the session has written. The session's next request waits
-    /// until that record is delivered. This slows down a client whose messages are costly to deliver.
+    /// The local sequence number of the session's last write. The session's next request waits until that write has
+    /// been delivered to subscribers. This slows down a client whose messages are costly to deliver.
     private(set) var lastWrite: UInt64 = 0
 
     package init(
@@ -65,13 +66,14 @@ package struct Session {
         return MemoryLayout<Session>.stride + ofSubscriptions + feeds.count * 256 + ofRequests
     }
 
-    /// The size of the data that waiting requests hold. It is limited by ``ShardSettings/pendingBytesPerConnection``.
+    /// The memory held by the session's pending requests, in bytes. It is limited by
+    /// ``ShardSettings/pendingBytesPerConnection``.
     var pendingBytes: Int { heldBytes + reads.byteCount + consumerRequests.bytes }
 
-    /// Counts data that a request holds while it waits.
+    /// Adds a pending request's data to ``pendingBytes``.
     mutating func hold(bytes: Int) { heldBytes += bytes }
 
-    /// Stops counting data that was passed to ``hold(bytes:)``.
+    /// Reverses a call to ``hold(bytes:)``.
     mutating func release(bytes: Int) { heldBytes -= bytes }
 
     /// Counts a request whose reply will be sent later.
@@ -87,8 +89,8 @@ package struct Session {
         consumerRequests.bytes += bytes
     }
 
-    /// Counts a consumer's deferred reply as sent. The bytes of consumer requests are released only when all of these
-    /// requests are answered, because the answers come in batches and out of order.
+    /// Records that a consumer request has been answered. Answers come in batches and out of order, so the size of each
+    /// request is not tracked. The byte count is reset when no request is left.
     mutating func completeConsumerReply() {
         completeDeferredReply()
         consumerRequests.count -= 1
@@ -101,8 +103,8 @@ package struct Session {
     /// An active subscription.
     struct Subscription {
         let selector: Selector
-        /// Whether this node asked the other nodes to forward messages from the memory topics that match the
-        /// subscription.
+        /// Whether this node has asked the other nodes to forward the subscription's messages. Only in-memory topics
+        /// need this.
         var holdsInterest: Bool
         let presence: Command.PresenceOptions
         let responds: Bool
@@ -112,12 +114,11 @@ package struct Session {
         /// Whether the subscription stays open even if its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// For a wildcard subscription, the client's cursors that cannot be used yet. Their topics match the wildcard,
-        /// but either this event loop does not know the topic yet, or the session may not read it.
+        /// The cursors that the client sent with a wildcard subscription and that cannot be used yet. A cursor stays
+        /// here while its topic is unknown to this event loop, or while the session may not read the topic.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The number of entries in this subscription's `since` cursors that count towards
-        /// ``ShardSettings/pendingCursorEntriesPerConnection``. The first 128 of each cursor are free, so a cursor with
-        /// 130 entries counts as 2. See `Cursor.excessEntryCount`.
+        /// The number of entries in this subscription's `since` cursors, not counting the first 128 of each cursor.
+        /// They count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
         var excessEntryCount = 0
 
         /// The number of cursor entries that this subscription adds to the session's total. The total is limited by
@@ -129,13 +130,13 @@ package struct Session {
     enum ReadJob {
         case resolve(SubscribeTask.ID, TopicName, generation: UInt32, ReadStart)
         case follow(TopicIndex)
-        /// Reads messages or a row for a request of the client.
+        /// A client's request to read messages or a table row.
         indirect case answer(RequestReference, ReadPurpose, TopicRead)
-        /// Lists topics for a request of the client.
+        /// A client's request to list topics.
         indirect case list(TopicListing)
-        /// Reads retained messages for a request of the client.
+        /// A client's request for retained messages.
         indirect case retained(RetainedLookup)
-        /// Lists who is present in a topic, for a request of the client.
+        /// A client's request to list who is present in a topic.
         indirect case presence(RequestReference, TopicName)
     }
 }

@@ -88,8 +88,8 @@ final class SessionHandler {
                 context.sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }
 
-    /// Rechecks a session's permissions for its metrics, traces, queries and subscriptions, including all topics that
-    /// match its wildcards.
+    /// Checks that a session still has permission for its metrics, traces, queries and subscriptions. For a wildcard
+    /// subscription, checks every matching topic.
     func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         monitoring.checkAccess(sessionIndex, &turn)
         queries.checkAccess(of: context.sessions[sessionIndex].connection, &turn)
@@ -107,14 +107,14 @@ final class SessionHandler {
             return turn.cancel(.token(connection))
         }
         let warning = expiry - context.settings.expiryWarning
-        // If the new token is short-lived, its warning may already be due. A client that answers each warning with
-        // another such token would then cause a tight loop. To prevent this, delay the warning.
+        // A short-lived token may be due for its warning as soon as it arrives. Delay the warning, or a client that
+        // renews its token after each warning would renew in a tight loop.
         let pause: Duration = wasWarned ? min(context.settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }
 
-    /// Warns the client that its token is about to expire, or closes the connection if the token has expired. The timer
-    /// alone does not prove expiry, because the wall clock may have been set back since the timer was scheduled.
+    /// Warns the client that its token is about to expire, or closes the connection if the token has expired. Checks
+    /// the wall clock again, because it may have been set back since the timer was scheduled.
     func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection),
             let expiry = context.sessions[sessionIndex].principal.expiry
@@ -133,8 +133,8 @@ final class SessionHandler {
         let (connection, principal) = (
             context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal
         )
-        // An instruction can subscribe a user to any topic. The sender must therefore be an admin whose token is not
-        // restricted to certain topics by a `topics` claim.
+        // An instruction can subscribe a user to any topic, so the sender must be an admin with access to all topics. A
+        // token with a `topics` claim does not qualify.
         guard context.access.isAdmin(principal), principal.narrowing == nil else {
             return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
         }
@@ -189,7 +189,7 @@ final class SessionHandler {
         checkAccess(sessionIndex, &turn)
     }
 
-    /// Asks the caller to check a client's token.
+    /// Emits a `.verify` effect, which asks the runtime to check a client's token.
     func verify(_ token: String, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         context.sessions[sessionIndex].deferReply()
         turn.emit(.verify(context.sessions[sessionIndex].connection, reference, token: token))

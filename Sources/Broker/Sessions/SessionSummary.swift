@@ -7,9 +7,9 @@ package struct SessionSummary: Equatable, Sendable {
     /// The user's name; empty for an anonymous client.
     package let user: String
     package let subscriptions: Int
-    /// At most ``filterLimit`` of the subscriptions' filters, sorted.
+    /// The subscriptions' filters, sorted and cut off after ``filterLimit``.
     package let filters: [TopicFilter]
-    /// Whether the client reads too slowly for the live stream, and gets its messages from the log.
+    /// Whether the client is too slow for live delivery and is catching up from the log.
     package let isBehind: Bool
     /// The most recently refused subscriptions, newest first. There are at most ``refusalLimit``.
     package let refusals: [RefusedSubscription]

@@ -98,8 +98,8 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].release(bytes: bytes) }
     }
 
-    /// Returns the main session of a connection, which is the session that was opened first. `session` can be the main
-    /// session itself or an additional session (a branch).
+    /// Returns the main (first) session of the connection that `session` belongs to. The result may be `session`
+    /// itself.
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
     }
@@ -123,8 +123,8 @@ package struct Sessions {
 
     // MARK: Users
 
-    /// Changes the principal of a session. The session keeps its ``Principal/grants``, because those rights come from
-    /// its subscriptions and not from its user.
+    /// Changes the principal of a session, but keeps its ``Principal/grants``. Grants belong to the session's
+    /// subscriptions, not to its user.
     package mutating func setPrincipal(_ principal: Principal, of session: SessionIndex) {
         forgetUser(of: session)
         let grants = self[session].principal.grants

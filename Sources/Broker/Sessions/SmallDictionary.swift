@@ -55,9 +55,10 @@ struct SmallDictionary<Key: Hashable, Value> {
 }
 
 extension Dictionary {
-    /// Shrinks the dictionary if less than an eighth of its capacity is in use. A dictionary never shrinks by itself,
-    /// so without this, a client could hold memory that no limit counts. Shrinking copies the entries, but it happens
-    /// only after many removals, so the average cost stays low.
+    /// Shrinks the dictionary if less than an eighth of its capacity is in use.
+    ///
+    /// Swift dictionaries keep their capacity when entries are removed, so a client could otherwise tie up memory
+    /// beyond its limits. Shrinking copies the entries, but is rare enough to be cheap on average.
     mutating func shrinkIfSparse() {
         guard capacity > 16, count < capacity / 8 else { return }
         self = Dictionary(lazy.map { ($0.key, $0.value) }) { first, _ in first }

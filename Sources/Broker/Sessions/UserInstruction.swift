@@ -5,7 +5,7 @@ import Model
 /// Instructions are not stored. A node that is unreachable does not get them.
 package struct UserInstruction: Sendable {
     package let user: String
-    /// Only connections whose protocol has this name get the instruction.
+    /// The name of a client protocol. Only connections that use this protocol get the instruction.
     package let dialect: String
     /// What to do, in a format that the protocol defines.
     package let payload: [UInt8]

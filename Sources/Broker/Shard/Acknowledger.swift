@@ -17,7 +17,7 @@ package final class Acknowledger {
     /// Whether any write is waiting for a majority of the replicas.
     var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
 
-    /// Sends a reply when its acknowledgement level is reached, or at once if it has been reached already.
+    /// Sends the reply to a write as soon as the write is as durable as the client requested.
     package func awaitDurability(
         _ level: Acknowledgement, _ sequence: UInt64, _ content: PendingAcknowledgements.Content,
         _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
@@ -40,9 +40,9 @@ package final class Acknowledger {
         }
     }
 
-    /// Fails the writes that have waited too long.
+    /// Fails the writes that have waited too long for their acknowledgement.
     ///
-    /// - Parameter abandon: cancels the setup of a subscription that waited for such a write.
+    /// - Parameter abandon: called to cancel a new subscription that depends on one of the failed writes.
     func expire(_ turn: inout Turn, abandon: (SubscribeTask.ID, Refusal, inout Turn) -> Void) {
         let limit = context.settings.acknowledgementLimit.components.seconds
         let advice = "within \(limit) s: the outcome is unknown, a retry with the same messageId is safe"
@@ -70,12 +70,12 @@ package final class Acknowledger {
         }
     }
 
-    /// Sends the replies that waited for the records up to `sequence` to be stored.
+    /// Sends the pending replies for writes up to `sequence`, which are now on disk.
     package func stored(through sequence: UInt64, _ turn: inout Turn) {
         for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
     }
 
-    /// Sends the replies that waited for the records up to `sequence` to be replicated.
+    /// Sends the pending replies for writes up to `sequence`, which are now replicated.
     package func replicated(through sequence: UInt64, _ turn: inout Turn) {
         for entry in acknowledgements.replicated(through: sequence) { acknowledge(entry, &turn) }
     }

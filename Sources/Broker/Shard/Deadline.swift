@@ -17,7 +17,7 @@ enum Deadline: Hashable {
     case typing(ConnectionID, TopicName)
     /// A session resumes listing topics.
     case listing(ConnectionID)
-    /// A session's queued queries may be able to start.
+    /// Time to check whether a session's queued queries can start.
     case queuedQueries(ConnectionID)
     case presenceCount(TopicName)
     case subscriberCount(TopicName)
@@ -29,23 +29,24 @@ enum Deadline: Hashable {
     /// A node has been unreachable for too long. The requests that were routed to it now fail.
     case cutOff(NodeID)
     case groups
-    /// It is time to check whether the record of a joining member's group has been delivered.
+    /// A client that is joining a queue group waits for this event loop to process the group's record. It is time to
+    /// check again.
     indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
-    /// It is time to check whether the ``HeldDeliveries`` can go to their members.
+    /// It is time to check whether delayed messages (``HeldDeliveries``) can now be sent to group members.
     case heldDeliveries
     case consumer(ConsumerID, ConsumerDeadline)
     /// It is time to check whether a consumer group's dispatcher must be opened or closed.
     indirect case consumerGroup(ConsumerKey)
     indirect case directory(DirectoryDeadline)
     case topicWork
-    /// It is time to begin, repeat or end a round in which the peers are asked to confirm changes to topics. See
-    /// ``TopicConfirmations``.
+    /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
+    /// See ``TopicConfirmations``.
     case topicConfirmations
     /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
     case traces
     /// A request for trace events (``TraceOrder``) expires because it was not renewed.
     case traceOrders
-    /// It is time to check whether clients have read traced messages. The shard pings the clients, and measures
-    /// the queued output of those that have not answered in time.
+    /// It is time to check whether clients have read the messages that are being traced. The check is a ping. If a
+    /// client does not answer in time, the shard measures how much output is queued for it.
     case receipts
 }

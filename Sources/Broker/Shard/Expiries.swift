@@ -7,8 +7,8 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items, grouped by their rounded expiry time. A set that becomes empty stays here until its expiry time, to
-    /// record that a timer is already running for that time.
+    /// The items, grouped by their rounded expiry time. Empty sets are kept until they expire, so that no second timer
+    /// is started for the same time.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
@@ -21,8 +21,8 @@ struct Expiries {
         case openRequest(ConnectionID, UInt64)
         /// A queue group message that a client of this loop has to acknowledge, by connection and delivery number.
         case openDelivery(ConnectionID, UInt64)
-        /// A queue group message that this loop has dispatched, by its number. The member that has to acknowledge it
-        /// may be on any loop or node.
+        /// A queue group message that this event loop has sent to a member on any node, and that is not yet
+        /// acknowledged. The number identifies the delivery.
         case flight(UInt64)
     }
 
@@ -50,8 +50,8 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The key by which items are sorted. It is unique among the items of one expiry time: an event loop uses each
-    /// number only once, and a request's pause ends before its timeout.
+    /// The sort key. Items with the same expiry time never share a key. Only a request's pause and its timeout have the
+    /// same number, and the pause always expires earlier.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

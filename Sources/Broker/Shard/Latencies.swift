@@ -46,8 +46,8 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum number of entries in `pending`. At the limit, a new measurement is added to the latest entry for the
-    /// same kind of latency, and uses that entry's start time.
+    /// The maximum number of entries in `pending`. Beyond this, a new measurement is merged into the latest entry of
+    /// its kind, and loses its own start time.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {
@@ -82,9 +82,8 @@ package struct Latencies: Equatable, Sendable {
     }
 
     private mutating func note(_ latency: Latency, _ startTime: Int64, _ count: UInt64) {
-        // Reuse an entry with the same kind of latency and the same start time. Checking the last two entries is
-        // enough, because a batch of publishes normally adds one entry for its deliveries and one for its
-        // acknowledgements.
+        // Merge with an entry that has the same kind and start time. Only the last two entries are checked, because a
+        // batch of publishes normally adds just two: one for deliveries and one for acknowledgements.
         for index in pending.indices.suffix(2)
         where pending[index].latency == latency && pending[index].startTime == startTime {
             pending[index].count += count

@@ -14,9 +14,8 @@ package enum PacedWork {
     /// Sending subscriber counts to the clients that observe them.
     case countNotices
 
-    /// The maximum number of announcements of one kind that a node makes per second, summed over its event loops.
-    /// Without a limit, announcements could delay replication. They share a thread with replication, and are sent to
-    /// peers ahead of records.
+    /// The maximum number of announcements of one kind that a node sends per second. They use the same thread as
+    /// replication and have priority over it, so too many of them would delay replication.
     private static let announcementsPerSecond = 20_000
     /// How many subscriber counts one event loop sends to clients per second.
     private static let noticesPerSecond = 20_000
@@ -26,11 +25,12 @@ package enum PacedWork {
     }
 }
 
-/// Limits the rate of one kind of work. While the rate is below the limit, the work for each element is done at once.
-/// Otherwise, elements wait in a FIFO queue that ignores duplicates. The queue has no size limit, so the caller must
-/// bound the number of distinct elements.
+/// Limits the rate of one kind of work. Below the limit, each element is processed at once. Above it, elements wait in
+/// a FIFO queue that ignores duplicates.
+///
+/// The queue has no size limit, so the caller must bound the number of distinct elements.
 package struct PacedQueue<Element: Hashable> {
-    /// How much work can be done at once after a quiet period.
+    /// The number of elements that can be processed without delay after a quiet period.
     private static var burst: Int { 2_000 }
     /// The time between two batches of waiting elements.
     private static var interval: Duration { .milliseconds(25) }
@@ -47,7 +47,8 @@ package struct PacedQueue<Element: Hashable> {
 
     func contains(_ element: Element) -> Bool { waiting.contains(element) }
 
-    /// Returns true if the caller must do the work for an element now. Otherwise, the element waits for ``next(_:)``.
+    /// Returns true if the caller must process the element now. Otherwise, queues the element, and ``next(_:)`` returns
+    /// it later.
     package mutating func admit(_ element: Element, _ turn: inout Turn) -> Bool {
         if waiting.isEmpty, acquire(&turn) { return true }
         waiting.append(element)

@@ -22,10 +22,10 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription that waits for its queue group's record to become durable. The shard uses the id to find the
-        /// subscription again, and then continues to set it up.
+        /// A subscription whose setup continues once its queue group's record is durable. The id identifies the
+        /// subscription.
         case announcement(InterestID)
-        /// A write of a consumer's record. The consumer waits for the result.
+        /// A consumer that is waiting for its record to become durable.
         case consumerRecord(ConsumerAddress)
     }
 
@@ -65,8 +65,8 @@ package struct PendingAcknowledgements {
     /// - Returns: the replies that can now be sent.
     package mutating func stored(through sequence: UInt64) -> [Entry] { stored.advance(to: sequence) }
 
-    /// Called when all of this node's own records up to the local sequence number `sequence` are on the disks of a
-    /// majority of the replicas.
+    /// Called when a majority of the replicas have stored this node's own writes, up to the local sequence number
+    /// `sequence`.
     ///
     /// - Returns: the replies that can now be sent.
     package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }
@@ -97,8 +97,8 @@ package struct PendingAcknowledgements {
 
         var isEmpty: Bool { entries.isEmpty }
 
-        /// Inserts a reply, and keeps the replies sorted by sequence number. A new reply does not always go to the end,
-        /// because a duplicate publish has the sequence number of the original message.
+        /// Inserts a reply, keeping the replies sorted by sequence number. The reply to a duplicate publish can land in
+        /// the middle, because it uses the sequence number of the original message.
         mutating func append(_ entry: Entry) {
             var index = entries.count
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }

@@ -16,7 +16,7 @@ enum ReadPurpose {
     case cluster(ConnectionID, RequestReference)
     case figures(ConnectionID, RequestReference)
     case followedFigures
-    /// The status of the cluster's members, for a trace.
+    /// Fetches the status of the cluster's nodes for the trace with this number.
     case trace(UInt64)
     case group(GroupKey)
     case groupRecords

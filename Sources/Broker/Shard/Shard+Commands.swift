@@ -1,20 +1,20 @@
 import Model
 
-// Routes clients' commands, the records of the mailbox, and messages from other event loops.
+// Routes client commands, log records and messages from other event loops to their handlers.
 extension Shard {
     /// Processes one request.
     package func execute(
         _ request: Request, from connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]
     ) { execute([(connection, request)], at: now, into: &effects) }
 
-    /// Processes requests in order. Consecutive publishes are sequenced together.
+    /// Processes requests in order. Consecutive publishes get their sequence numbers as one batch.
     ///
     /// - Parameters:
-    ///   - mayStopEarly: whether to stop at a request that must wait. A request waits for undelivered records
-    ///     (``Prerequisite``). A request that changes a topic also waits while any loop is busy with earlier changes.
-    ///   - arrival: the local sequence number of the node's newest record at some time after the requests arrived. Pass
-    ///     it when you submit requests again, so that they need not wait for later records.
-    /// - Returns: the number of processed requests. It can be 0 if the first request must wait.
+    ///   - mayStopEarly: whether to stop at the first request that is not ready. A request is not ready if it depends
+    ///     on undelivered records (``Prerequisite``), or if it would add to a backlog of topic changes.
+    ///   - arrival: the node's newest local sequence number, read after the requests arrived. Pass it when you retry
+    ///     requests, so that they do not wait for newer records.
+    /// - Returns: the number of processed requests. It is 0 if the first request is not ready.
     @discardableResult package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
         at now: Now, into effects: inout [ShardEffect]
@@ -30,7 +30,7 @@ extension Shard {
                 count += 1
                 continue
             }
-            // The usual request publishes to a known topic while no records wait. It needs no preparation.
+            // Fast path: a publish to a known topic needs no preparation, as long as there is no delivery backlog.
             var known: TopicIndex?
             if case .publish(let publish) = request.command {
                 if !deliverer.isBehind { known = context.topics.indexWithoutCopying(of: publish.topic) }
@@ -114,14 +114,15 @@ extension Shard {
         }
     }
 
-    /// Delivers the backlog and then `batch`, however long that takes. `batch` must be all that was in the mailbox.
+    /// Delivers all waiting records, followed by `batch`, without a time limit. `batch` must hold the entire contents
+    /// of the event loop's mailbox.
     package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliverer.deliverAll(through: batch, &turn)
     }
 
-    /// Delivers one step of records, in the order of local sequence numbers. See ``DeliveryBacklog``.
+    /// Delivers a limited number of waiting records, in sequence order. See ``DeliveryBacklog``.
     ///
     /// - Parameter count: how many records the shard may take from the mailbox at once.
     /// - Returns: whether there were any records.
@@ -134,7 +135,7 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliverer.deliverStep(&turn)
-        // Records may have arrived since the backlog was filled. The loop gets no further wake-up for them.
+        // Pick up records that arrived in the meantime, because nothing will wake the event loop for them.
         if hadBacklog { deliverer.fillBacklog(takingAtMost: count) }
         return true
     }
@@ -189,7 +190,8 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        // A node that is too old to read instructions has no clients that follow them.
+        // Ignore the loss if a node is too old to understand instructions. Such a node has no clients that they apply
+        // to.
         case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
         case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break

@@ -1,6 +1,6 @@
 import Model
 
-// Routes deadlines, and changes to connections and to the cluster.
+// Routes timer, connection and cluster events to their handlers.
 extension Shard {
     /// Opens the session of a connection.
     ///
@@ -205,11 +205,11 @@ extension Shard {
         consumerHandler.loadDirectory(&turn)
     }
 
-    /// Prepares a clean stop. Groups whose members acknowledge messages stop handing out messages, and their progress
-    /// is written now.
+    /// Prepares for a clean shutdown. Groups that use acknowledgements stop delivering messages and save their
+    /// progress.
     ///
-    /// - Returns: true if no message is in flight. Otherwise, more acknowledgements can still arrive; call this again
-    ///   later to save them.
+    /// - Returns: true if no message is in flight. If false, call this again later to save the acknowledgements that
+    ///   arrive in the meantime.
     package func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -230,7 +230,7 @@ extension Shard {
         groups.resume(&turn)
     }
 
-    /// Tells the other nodes who is connected to this event loop, if that has changed.
+    /// Sends the other nodes the list of users who are connected to this event loop, if the list has changed.
     package func shareUsers(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -19,9 +19,8 @@ extension Shard {
         return SessionSummary(all, consumer: consumers[connection], refusals: refusals)
     }
 
-    /// Returns a connection's user and its number of subscriptions, or nil if the connection is closed. The number
-    /// includes the subscriptions of additional sessions (branches). Callers use this to sort connections without
-    /// building a full summary for each.
+    /// Returns a connection's user and the number of subscriptions in all its sessions, or nil if the connection is
+    /// closed. This is a cheap way to sort connections without building their full summaries.
     package func load(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, subscriptions: Int)? {
         guard let session = context.sessions.index(of: connection).map({ context.sessions[$0] }) else { return nil }
         let more = branches.reduce(0) {
@@ -31,8 +30,8 @@ extension Shard {
         return (session.principal.user, session.subscriptions.count + ofConsumer + more)
     }
 
-    /// Returns a connection's user and the approximate memory of its sessions in bytes, or nil if the connection is
-    /// closed. The memory includes the additional sessions (branches), and messages that other connections share.
+    /// Returns a connection's user and the approximate memory of all its sessions in bytes, or nil if the connection is
+    /// closed. Messages that are shared with other connections are included.
     package func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
         guard let main = context.sessions.index(of: connection) else { return nil }
         var bytes = 0
@@ -44,7 +43,8 @@ extension Shard {
         return (context.sessions[main].principal.user, bytes)
     }
 
-    /// Returns nil if the principal may see the node's metrics and connections, and the refusal otherwise.
+    /// Checks whether the principal may see the node's metrics and connections. Returns nil if so, or else the error
+    /// for the client.
     package func refusalOfMonitoring(to principal: Principal) -> Refusal? {
         context.access.monitoringRefusal(for: principal)
     }
@@ -52,8 +52,8 @@ extension Shard {
     /// The roles that are in effect, by name.
     package var roles: [String: [Grant]] { context.access.roles }
 
-    /// Checks an action against the principal's roles and token only, as if the topic did not exist. Returns nil if the
-    /// action is allowed.
+    /// Checks an action against the principal's roles and token, ignoring the topic's own permissions. Returns nil if
+    /// the action is allowed.
     package func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
         context.access.refusal(of: action, on: name, nil, for: principal)
     }
@@ -72,7 +72,7 @@ extension Shard {
     /// How many subscriptions are live on this loop.
     package var subscriptionCount: Int { context.subscriptions.count + consumers.filterCount }
 
-    /// How many of these subscriptions have a wildcard.
+    /// The number of live wildcard subscriptions on this event loop.
     package var wildcardCount: Int { context.subscriptions.wildcardCount + consumers.wildcardCount }
 
     /// How many sessions are open, including additional sessions on a connection (branches) and HTTP requests.

@@ -1,6 +1,6 @@
 import Model
 
-// Routes the results of the shard's own effects.
+// Receives the results of the effects that the shard has emitted, and routes them to their handlers.
 extension Shard {
     /// Handles the result of a `.read` effect: a page of messages from the log.
     package func page(
@@ -8,8 +8,8 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        // The page may contain records that are still waiting in this event loop's mailbox. Deliver the waiting records
-        // first, so that a reader that has caught up can join the live stream at once.
+        // The page may be ahead of live delivery on this event loop. Deliver the waiting records first, so that a
+        // reader that has caught up can switch to live delivery at once.
         if case .success(let page) = result, page.reached > context.topics.deliveredThrough {
             context.deliverPending(&turn)
         }
@@ -138,15 +138,15 @@ extension Shard {
         acknowledger.stored(through: sequence, &turn)
     }
 
-    /// Called when all of this node's own records up to the local sequence number `sequence` are on the disks of a
-    /// majority of the replicas.
+    /// Called when a majority of the replicas have stored this node's own writes, up to the local sequence number
+    /// `sequence`.
     package func replicated(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         acknowledger.replicated(through: sequence, &turn)
     }
 
-    /// Called when everything so far has been written to the sockets.
+    /// Called when all output produced so far has been written to the sockets.
     package func sent(at now: Now) { context.counters.latencies.sent(at: now) }
 
     /// Handles the result of a `.confirmSending` effect.

@@ -3,13 +3,11 @@ import Model
 /// The part of the broker that one event loop owns: its sessions, their subscriptions, and the delivery of messages to
 /// them.
 ///
-/// A shard only makes decisions. Its inputs are requests, records from the loop's mailbox, and answers to the shard's
-/// own reads. Its outputs are effects, which the caller must carry out in order. A shard is never shared between
-/// threads.
+/// A shard makes decisions but does no I/O. Its inputs are requests, new log records, and the results of its own reads.
+/// Its outputs are effects, which the caller must carry out in order. A shard is never shared between threads.
 ///
-/// This class routes each input to the part that is responsible for it. The initializer creates the parts from the
-/// lowest layer up, and gives each part only the parts that it uses. No part refers to this class. A part that needs
-/// something from a higher layer asks through a small protocol, such as ``RecordDeliverer``.
+/// This class only routes each input to the responsible component. Components are layered: each holds references to the
+/// lower ones that it uses. To call a higher layer, a component uses a small protocol, such as ``RecordDeliverer``.
 package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let context: ShardContext
     let consumers: Consumers
@@ -39,7 +37,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let subscriptionHandler: SubscriptionHandler
     let sessionHandler: SessionHandler
 
-    /// The shard's pending deadlines and reads. While the shard processes an input, they move to the ``Turn`` and this
+    /// The shard's pending deadlines and reads. While an input is being processed, the ``Turn`` holds them and this
     /// property is empty.
     private var agenda: Agenda
     /// The most recent time passed in with an input.
@@ -48,11 +46,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// - Parameters:
     ///   - location: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
-    ///   - heads: the last offsets of each topic at or before `deliveredThrough`.
-    ///   - deliveredThrough: the local sequence number after which the loop's mailbox starts. All records up to this
-    ///     number are on disk.
-    ///   - receiversPerStep: see ``DeliveryBacklog``. By default, the shard delivers all records at once. With a limit,
-    ///     the caller must check ``isBehind`` after each input, and must use ``WaitingInputs``.
+    ///   - heads: the last offsets of each topic, as of `deliveredThrough`.
+    ///   - deliveredThrough: the local sequence number after which delivery starts. All records up to this number are
+    ///     on disk.
+    ///   - receiversPerStep: limits how much is delivered at a time (see ``DeliveryBacklog``); unlimited by default. If
+    ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
@@ -161,7 +159,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         context.counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
-    /// The connection that waits for the result of a pending read. Returns nil for a read that must finish even if its
+    /// Returns the connection that is waiting for a read's result, or nil if the read must finish even after its
     /// connection closes.
     package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
 

@@ -1,9 +1,9 @@
 import Model
 
-/// Delivers the records of the loop's mailbox. Through this protocol, a part can ask for a delivery although the
-/// delivery depends on that part.
+/// Delivers the records that are waiting in the event loop's mailbox. This protocol lets lower layers of the shard
+/// trigger delivery without a circular dependency.
 protocol RecordDeliverer: AnyObject {
-    /// Delivers as many waiting records as fit into this step.
+    /// Delivers waiting records, up to the work limit of one delivery step.
     func deliverPending(_ turn: inout Turn)
 
     /// Delivers all waiting records, however long that takes.
@@ -12,7 +12,7 @@ protocol RecordDeliverer: AnyObject {
 
 /// Adds up the presence entries that the parts of a shard have announced.
 protocol AnnouncementCounter: AnyObject {
-    /// The number of all entries, and the number of the entries of `user`.
+    /// Returns the total number of presence entries, and how many of them belong to `user`.
     func announcementCounts(of user: String) -> (total: Int, own: Int)
 }
 
@@ -68,20 +68,20 @@ package final class ShardContext {
         return topics.index(of: name)
     }
 
-    /// Delivers the records in the loop's mailbox, if one of them changes a topic.
+    /// Delivers the records in the event loop's mailbox, if one of them changes a topic.
     ///
-    /// Call this before any decision that depends on permissions. Otherwise a busy loop could use old permissions,
-    /// although another loop has already told a client that a topic is now private.
+    /// Call this before checking permissions. Otherwise, a busy loop could still allow access to a topic after another
+    /// loop has told a client that the topic is private.
     ///
-    /// A change can be too far back in the ``DeliveryBacklog`` for this step. Such a change is newer than the current
-    /// input, because inputs wait for earlier changes (``Prerequisite``, ``WaitingInputs``).
+    /// If the ``DeliveryBacklog`` is long, some changes may stay unapplied. That is safe, because an input is processed
+    /// only after all changes that arrived before it (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
 
     /// Whether this loop has yet to apply a change that affects the permissions of a topic.
     func isOutdated(_ name: TopicName) -> Bool {
         guard hasUnappliedTopicChange else { return false }
         if topics[name]?.definition != ledger.definition(of: name) { return true }
-        // A dead-letter topic has the readers of its original topic.
+        // A dead-letter topic inherits its read permissions from the original topic.
         return name.deadLetterSource.map(isOutdated) ?? false
     }
 
@@ -106,10 +106,10 @@ package final class ShardContext {
             ?? ledger.deletedGeneration(of: name)
     }
 
-    /// Whether this loop has delivered all messages of the old partitions that `cursor` marks as completely read.
+    /// Whether this event loop has delivered every message of the closed partitions that `cursor` marks as fully read.
     ///
-    /// If this node is new or was offline, it may not have received all of those messages yet. When they arrive, they
-    /// must not be sent to the client, which has already seen them.
+    /// A node that is new or was offline may still be receiving such messages. It must not send them to the client,
+    /// which has already seen them.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }
@@ -155,16 +155,17 @@ package final class ShardContext {
         turn.refuse(refusal, sessions[sessionIndex].connection, reference)
     }
 
-    /// Delivers as many waiting records as fit into this step. This can change any topic, subscription or consumer.
+    /// Delivers waiting records, up to the work limit of one delivery step. This can change any topic, subscription or
+    /// consumer.
     func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
 
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
 
-    /// Returns the count to check against this loop's limit on presence entries, before `user` adds an entry.
+    /// Returns the number of presence entries to compare with this event loop's limit before `user` adds one.
     ///
-    /// Topic members, responders and group members each have an entry. If `user` has few entries, the result is lower
-    /// than the real count. This lets the user add an entry even if other users have used up the limit.
+    /// For a user with few entries, the result is lower than the real number, so that heavy users cannot lock that user
+    /// out. Topic members, responders and group members each have one entry.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
         return max(0, total - reserve(beyond: settings.presences, forUserWith: own))

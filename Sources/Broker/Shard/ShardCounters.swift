@@ -11,8 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
-        /// Gaps that were reported to subscribers. A gap that is broadcast to many subscribers at once counts only
-        /// once.
+        /// Reports of missed messages that were sent to subscribers. A report that is broadcast to many subscribers
+        /// counts once.
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused
@@ -22,8 +22,8 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended because no user in the group had enough memory quota left for the
-        /// group's cursors.
+        /// How often a consumer group was suspended because its cursors did not fit into the memory quota of any of its
+        /// users.
         case groupSuspensions
     }
 

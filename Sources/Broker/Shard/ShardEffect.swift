@@ -34,11 +34,11 @@ package enum ShardEffect: Sendable {
     case join(ListID, ConnectionID)
     /// Removes a connection from a topic's list of live receivers.
     case leave(ListID, ConnectionID)
-    /// The list is empty, and its index can be reused.
+    /// Discards an empty list of receivers, so that its index can be reused.
     case dropList(ListID)
     /// Sends a message to all receivers on a list. The message is encoded only once for each protocol.
     case fanOut(ListID, Sequenced)
-    /// Reports a gap in the live stream to all receivers on a list.
+    /// Tells all receivers on a list that they have missed messages.
     indirect case fanOutGap(ListID, TopicName, Gap)
     /// Sends a cursor notice to all receivers on a list. The notice moves their cursors past messages that were not
     /// delivered, such as duplicates.
@@ -49,9 +49,8 @@ package enum ShardEffect: Sendable {
     indirect case read(ReadID, TopicRead)
     /// Collects the statistics of a topic. Pass the result to the shard's method `described`.
     indirect case describe(ReadID, TopicDefinition)
-    /// Runs a query outside the event loop. Pass each chunk of the result to the shard's method `queried`, and a
-    /// failure to `queryRefused`. Pass the first chunk at once. Before passing each later chunk, wait for a
-    /// `resumeQuery` effect.
+    /// Runs a query outside the event loop. Pass each chunk of the result to the shard's method `queried`, or an error
+    /// to `queryRefused`. After each chunk, wait for a `resumeQuery` effect before you pass the next one.
     indirect case query(QueryID, QueryTask)
     /// The connection has room for another chunk of a query.
     case resumeQuery(QueryID)
@@ -81,7 +80,7 @@ package enum ShardEffect: Sendable {
     case hold(ConnectionID)
     /// Resumes reading the connection's socket.
     case release(ConnectionID)
-    /// Writes an entry to `$audit`, because the connection's user performed an action or was refused permission for it.
+    /// Writes an entry to `$audit` about an action that the connection's user performed or was denied.
     indirect case record(AuditedAction, by: String, ConnectionID)
     /// Sends a numbered ping, behind the output that is already queued. When the pong arrives, call `pingAnswered`. SSE
     /// (server-sent events) connections do not support pings.

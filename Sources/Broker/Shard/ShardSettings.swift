@@ -9,22 +9,22 @@ package struct ShardSettings: Sendable {
     /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
     /// bounds the work of checking each message against the filters.
     package var selectorBytesPerConnection = 4_194_304
-    /// Limits the memory for the cursors that one connection sends in `since`; default 100,000 entries. A cursor has
-    /// one entry for each partition of a topic.
+    /// Limits the total size of the `since` cursors of one connection; default 100,000 entries. A cursor has one entry
+    /// for each partition of a topic.
     ///
-    /// Normally, only the entries after a cursor's first 128 count: a cursor with 130 entries counts as 2. But if a
-    /// cursor is sent with a wildcard subscription and its topic is not known yet, all its entries count.
+    /// The first 128 entries of each cursor are free. The exception is a wildcard subscription's cursor for a topic
+    /// that is not known yet: all its entries count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
-    /// The approximate limit on the memory that a connection's pending requests hold, in bytes; default 32 MiB. The
-    /// request that exceeds the limit is still accepted. Further requests are refused.
+    /// The approximate memory limit for a connection's pending requests, in bytes; default 32 MiB. Once the limit is
+    /// exceeded, new requests are refused.
     package var pendingBytesPerConnection = 32 << 20
-    /// Limits the start positions that a connection's wildcard subscriptions hold during their setup; default 8,192.
+    /// Limits the start positions that a connection can hold; default 8,192.
     ///
-    /// A wildcard subscription that asks for earlier messages holds one start position for each matching topic. A
-    /// position counts twice while it waits to be read from the log. At the limit, further subscriptions of this kind
-    /// wait.
+    /// While a wildcard subscription that asks for earlier messages is being set up, it holds one start position for
+    /// each matching topic. A position counts twice while it waits to be read from the log. At the limit, further
+    /// subscriptions of this kind wait.
     package var pendingStartsPerConnection = 8_192
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
     /// reads are queued.
@@ -53,15 +53,15 @@ package struct ShardSettings: Sendable {
     package var queriesPerConnection = 4
     /// The maximum number of queued queries per connection; default 100. Further queries are refused.
     package var waitingQueriesPerConnection = 100
-    /// The maximum total size of a connection's queued queries (text and parameters), in bytes; default 1 MiB. A query
-    /// that exceeds this limit is still accepted if the queue is empty.
+    /// The maximum total size of a connection's queued queries (text and parameters), in bytes; default 1 MiB. An empty
+    /// queue accepts one query of any size.
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
     /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
-    /// - If the new topic's owner has few topics (less than 5% of the limit), the limit is 25% higher.
-    /// - If an admin creates a topic on first use, for example by publishing to it, the limit is also 25% higher.
-    /// - If an admin creates a topic explicitly, only ``topicCeiling`` applies.
+    /// - The limit is 25% higher for an owner with few topics (less than 5% of the limit).
+    /// - It is also 25% higher for topics that an admin creates implicitly, for example by publishing.
+    /// - It does not apply to topics that an admin creates explicitly. ``topicCeiling`` still does.
     package var topics = 1_000_000
     /// The maximum number of topics that fit into the node's memory; default unlimited. This limit also applies to
     /// admins.
@@ -83,16 +83,16 @@ package struct ShardSettings: Sendable {
     package var cursorNoticeDelay: Duration = .seconds(8)
     /// How far in advance a client is warned that its token will expire; default 30 s.
     package var expiryWarning: Duration = .seconds(30)
-    /// Clients are told about each present member only if the topic has at most this many members; default 200. For a
-    /// larger topic, clients get only the member count.
+    /// The maximum number of present members that are reported to clients individually; default 200. For a topic with
+    /// more members, clients get only the count.
     package var listedMembers = 200
-    /// The maximum number of members in a presence list, if the subscription has the option
-    /// ``OccupancyOptions/observesUsers``; default 10,000.
+    /// Replaces ``listedMembers`` for subscriptions that have the option ``OccupancyOptions/observesUsers``; default
+    /// 10,000.
     package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. A user
-    /// who has few of them (less than 5% of the limit) can still add more, until the loop is 25% over the limit.
+    /// The maximum number of presence entries on one event loop; default 20,000. Each topic member, responder and group
+    /// member uses one. For users with few entries (less than 5% of the limit), the limit is 25% higher.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
@@ -126,8 +126,8 @@ package struct ShardSettings: Sendable {
     package var groupWaitingBytes = 1 << 20
     /// The maximum number of unacknowledged messages per member of a queue group; default 64.
     package var groupWindow = 64
-    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. A member with no
-    /// unacknowledged messages can still receive one message that exceeds this limit.
+    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. An idle member can
+    /// receive one message of any size.
     package var groupWindowBytes = 1 << 20
     /// How many times a message is delivered before it becomes a dead letter; default 5.
     package var groupAttempts = 5
@@ -138,17 +138,17 @@ package struct ShardSettings: Sendable {
     package var groupRecordDelay: Duration = .seconds(1)
     /// How long a group waits before it retries a failed read or write; default 1 s.
     package var groupRetry: Duration = .seconds(1)
-    /// The delay between a node starting or stopping and the redistribution of queue group work among the nodes;
-    /// default 1 s.
+    /// How long to wait after a node starts or stops before queue group work is redistributed among the nodes; default
+    /// 1 s.
     package var takeoverDelay: Duration = .seconds(1)
-    /// The longest time for which the redistribution of queue group work can be postponed; default 5 s. Each node that
-    /// starts or stops during ``takeoverDelay`` extends the delay, up to this total.
+    /// The longest total delay before queue group work is redistributed; default 5 s. Without it, nodes that keep
+    /// starting or stopping could extend ``takeoverDelay`` forever.
     package var takeoverTimeout: Duration = .seconds(5)
     /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
     /// longer than ``takeoverDelay``, because the node must first discover its peers.
     package var firstTakeover: Duration = .seconds(5)
-    /// How often the record of an unchanged queue group is written again, so that retention does not drop it. The
-    /// interval is measured in records added to `$groups`; default 10,000.
+    /// An unchanged queue group is saved again after this many other records have been added to `$groups`; default
+    /// 10,000. Otherwise, retention would delete the group's record.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
@@ -158,8 +158,8 @@ package struct ShardSettings: Sendable {
     /// The cluster-wide limit on queue groups that use acknowledgements; default 1,000. A user who is not an admin can
     /// use at most half of this limit.
     package var groups = 1_000
-    /// If an acknowledgement cannot be sent to another node, it is kept for a retry. This is the maximum number that
-    /// are kept; default 10,000.
+    /// The maximum number of acknowledgements that are kept for a retry after they could not be sent to another node;
+    /// default 10,000.
     package var groupAcknowledgementRetries = 10_000
     /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to manage
     /// the topic can use at most half of this limit.
@@ -170,11 +170,11 @@ package struct ShardSettings: Sendable {
     /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the records
     /// in memory.
     package var consumerBytes = 256 << 20
-    /// The maximum size of the messages that the consumer groups of one user keep on one event loop, in bytes; default
-    /// 32 MiB. Further messages are read from the log when a member has room for them.
+    /// The memory limit for messages that one user's consumer groups buffer on one event loop, in bytes; default 32
+    /// MiB. Further messages are read from the log when a member has room for them.
     package var consumerGroupMessageBytes = 32 << 20
-    /// The maximum memory for the cursors that the consumer groups of one user keep on one event loop, in bytes;
-    /// default 64 MiB. At the limit, further groups are suspended. Groups with few cursors are exempt.
+    /// The memory limit for the cursors of one user's consumer groups on one event loop, in bytes; default 64 MiB. At
+    /// the limit, further groups are suspended. Groups with few cursors are exempt.
     package var consumerGroupPositionBytes = 64 << 20
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.
