@@ -11,20 +11,22 @@ package struct Turn {
     /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
     /// message, or visits one topic.
     var groupBudget = ConsumerLimits.groupStepsPerTurn
-    /// How many receivers were served for this input. See ``DeliveryBacklog/receiversPerStep``.
+    /// How many receivers the shard has served while processing this input. It measures the work done, which
+    /// ``DeliveryBacklog/receiversPerStep`` limits.
     private(set) var servedReceivers = 0
     private var agenda = Agenda()
 
     package init(at now: Now) { self.now = now }
 
-    /// Swaps the agenda and the effects between the shard and this value, without copying them. The shard calls this
-    /// before it processes an input, and again afterwards.
+    /// Moves the pending deadlines, reads and effects between the shard and this value, without copying them. The shard
+    /// calls this before it processes an input, and again afterwards to take them back.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)
     }
 
-    /// Counts receivers for which a message is checked or sent.
+    /// Adds the work of handling `message` for `count` receivers to `servedReceivers`. A large message counts several
+    /// times.
     mutating func countReceivers(_ count: Int, of message: Message) {
         servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
     }

@@ -1,14 +1,17 @@
 import DequeModule
 import Model
 
-/// The inputs of a shard that wait until it has delivered earlier records. They run in the order of their arrival.
+/// A queue of inputs that a shard cannot process yet, because it must first deliver earlier log records.
 ///
-/// An input can be newer than the shard's state. For example, a page from the log can hold a message that was published
-/// after its topic became private. The shard must apply that change first, and so deliver all records before it. That
-/// can take many steps (``DeliveryBacklog``). So the event loop notes which record the input needs, and keeps the input
-/// here until that record is delivered. Records that arrive later do not make the input wait longer.
+/// For example, a topic becomes private, and then a message is published to it. A log read may return that message
+/// before the shard has seen the change, and the shard would treat the message as public. To prevent this, the event
+/// loop notes the last record that each input depends on. The input waits here until that record is delivered, which
+/// can take many steps (``DeliveryBacklog``).
+///
+/// Inputs run in arrival order. Records that arrive after an input do not make it wait longer.
 package struct WaitingInputs {
-    /// With this many waiting inputs, the loop must deliver all records without a break. This limits the memory.
+    /// When this many inputs are waiting, the event loop delivers all pending records without pausing. This keeps the
+    /// queue from growing further.
     private static let limit = 65_536
 
     private var inputs = Deque<(sequence: UInt64, run: () -> Void)>()
@@ -24,7 +27,7 @@ package struct WaitingInputs {
         inputs.append((sequence, run))
     }
 
-    /// Removes and returns the oldest input; nil if it needs records after `sequence`.
+    /// Removes and returns the oldest input. Returns nil if that input is still waiting for a record after `sequence`.
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()
@@ -34,8 +37,8 @@ package struct WaitingInputs {
 }
 
 extension PeerMessage {
-    /// The local sequence number of the last record that a shard must deliver before it handles this message. Call it
-    /// when the message arrives.
+    /// Before a shard handles this message, it must deliver all records up to the returned local sequence number. Call
+    /// this method when the message arrives.
     package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
         switch self {
         case .directory(.save), .consumer(.inquiry), .consumer(.answer), .numbering(.locate): ledger.lastSequence
@@ -45,8 +48,8 @@ extension PeerMessage {
 }
 
 extension Result<TopicPage, Refusal> {
-    /// The local sequence number of the last record that a shard must deliver before it handles this result of a read.
-    /// Call it when the result arrives.
+    /// Before a shard handles this result, it must deliver all records up to the returned local sequence number. Call
+    /// this method when the result arrives.
     package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
         return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))

@@ -24,7 +24,8 @@ extension TopicRead {
 }
 
 extension Command.Since {
-    /// The maximum number of entries in a cursor that several topics share. Each topic gets its own copy of the cursor.
+    /// A client may give a single cursor for several topics. That cursor may have at most this many entries, because it
+    /// is copied for each topic.
     private static let sharedEntryLimit = 16
 
     /// The cursor of each topic; nil if the client gave one start position for all topics.

@@ -1,8 +1,7 @@
 import Model
 
-/// Starts, moves and stops feeds, and sends single messages and cursor notices through them.
-///
-/// A feed (``TopicFeed``) is the way in which one session receives the messages of one topic.
+/// Manages each session's position and delivery mode in a topic (``TopicFeed``). It also sends messages and cursor
+/// updates to individual sessions.
 final class Feeds {
     private let context: ShardContext
     private let authorizer: Authorizer
@@ -76,13 +75,12 @@ final class Feeds {
         }
     }
 
-    /// Returns a cursor in the form in which it is sent to the client.
+    /// Converts a cursor to the form that is sent to the client.
     ///
-    /// If the client has read everything that a node wrote before that node last stopped, the cursor gets a summary
-    /// entry. This one entry marks all of the node's old partitions as completely read.
-    ///
-    /// Older clients do not understand summary entries, so by default the cursor also lists each old partition. The
-    /// list is left out only if the client's own `since` cursor used a summary entry instead of such a list.
+    /// Each restart of a node creates a new partition, which makes cursors grow. If the client has read all of a node's
+    /// old partitions, one summary entry can replace them. Older clients do not understand summary entries, so by
+    /// default the result has both the summary and the old partitions. If the client's own `since` cursor relied on a
+    /// summary alone, the old partitions are left out.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = context.topics[topic]
@@ -115,8 +113,8 @@ final class Feeds {
         context.sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 
-    /// Takes a session off the topic's list of live receivers, because that session must not get the next message.
-    /// Everyone on the list gets every message. The session rejoins the list at the end of the batch.
+    /// Temporarily removes the named session from the topic's broadcast list, so that it does not get the next message.
+    /// The session rejoins the list at the end of the batch.
     func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -146,7 +144,7 @@ final class Feeds {
                 selected.passes(context.sessions[sessionIndex].feeds[topic]!.selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
-            // No delete event is needed during a snapshot, because the subscriber has not received this row.
+            // During a snapshot, the subscriber has not received this row yet, so it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Authorizer.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
@@ -200,9 +198,8 @@ final class Feeds {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Handles offsets that are missing from a topic's live stream, normally by reporting a gap. For a table, no gap is
-    /// reported. There, the missing offsets belong to old row versions that were replaced before they reached this
-    /// node.
+    /// Tells live subscribers that a range of offsets is missing. For a table, it only moves their cursors past the
+    /// range: the missing offsets are outdated row versions, which nobody needs.
     func skipMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if context.topics[topic].list != nil { context.topics[topic].silent.advance(gap.partition, to: gap.to) }
@@ -215,8 +212,8 @@ final class Feeds {
         }
     }
 
-    /// The reason to report when offsets are missing from a topic's live messages. Returns nil for a table: there, the
-    /// missing offsets are only old row versions, which need no report.
+    /// Returns the reason to give subscribers when offsets are missing from the live stream. Returns nil for a table,
+    /// where missing offsets are outdated row versions and are not reported.
     func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         context.topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }
@@ -242,8 +239,9 @@ final class Feeds {
         }
     }
 
-    /// Returns why offsets are missing from the live stream. For a memory topic, the reason is `overrun`: the ring
-    /// buffer was overwritten. For other topics, it is `lost`: no node has the messages.
+    /// Returns why offsets are missing from the live stream:
+    /// - `overrun` for a memory topic, whose ring buffer was overwritten.
+    /// - `lost` for any other topic, because no node has the messages.
     func jumpReason(_ topic: TopicIndex) -> Gap.Reason {
         context.topics[topic].definition.durability == .memory ? .overrun : .lost
     }
@@ -283,8 +281,8 @@ final class Feeds {
         }
     }
 
-    /// Makes a session read a topic from the log, beginning at the subscription's start position. A session that
-    /// already follows the topic is moved to that position.
+    /// Makes a session read a topic from the log, beginning at the subscription's start position. If the session
+    /// already receives the topic, it jumps to that position.
     ///
     /// - Parameter isHeld: whether to hold back the messages until the reply to the subscribe request has been sent.
     func followTopic(
@@ -344,8 +342,8 @@ final class Feeds {
         return selectors.count > 1 ? Array(Set(selectors)) : selectors
     }
 
-    /// Makes a session follow a topic from its current end. The messages are held back until the reply to the
-    /// subscription has been sent.
+    /// Starts to deliver a topic's new messages to a session, but holds them back until the reply to the subscribe
+    /// request has been sent.
     func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let reading = TopicFeed.Reading(
             cursor: context.topics[topic].heads, after: context.topics.deliveredThrough, isHeld: true)

@@ -46,7 +46,8 @@ package indirect enum HeaderCondition: Hashable, Sendable {
     /// Searches in linear time (Knuth-Morris-Pratt). The standard library's generic search needs about 300 ns per byte.
     private static func contains(_ part: [UInt8], in value: [UInt8]) -> Bool {
         guard part.count <= value.count else { return false }
-        // `fallbacks[n]` is the number of bytes that still count as matched if a mismatch follows n matching bytes.
+        // After n bytes have matched and the next one does not, the search continues as if `fallbacks[n]` bytes had
+        // matched.
         var fallbacks = [Int](repeating: 0, count: part.count + 1)
         var matched = 0
         func advance(over byte: UInt8) {

@@ -3,23 +3,22 @@ import Model
 /// Tracks which memory topics an event loop has asked other nodes to forward. Also tracks the subscriptions that are
 /// waiting for those nodes to confirm.
 package struct Interests {
-    /// The number of levels after which a long wildcard is cut off before it is sent to the other nodes. For example,
-    /// `a/+/c/d/e/f/g/h` is sent as `a/+/c/d/e/f/#`, so they forward more topics than needed.
+    /// Long wildcard filters are cut to this many levels before they are sent to other nodes. For example,
+    /// `a/+/c/d/e/f/g/h` is sent as `a/+/c/d/e/f/#`. The other nodes may then forward more topics than needed.
     ///
-    /// A peer matches each memory topic against the wildcards of all of this node's clients, on its control plane. The
-    /// search can branch in two at each level (the name or `+`). So with this limit, it follows at most about 128
-    /// paths, however many users and connections there are.
+    /// The limit bounds the time that those nodes spend on matching a topic against the filters. At each level, their
+    /// search can follow two branches: the exact name and `+`. With six levels, it follows at most about 128 paths,
+    /// however many filters there are.
     private static let announcedLevels = 6
 
     private let limit: Duration
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left. They wait here to be withdrawn from the other nodes at a limited
-    /// rate.
+    /// Filters that no subscription uses any more. The other nodes are told to drop them at a limited rate.
     ///
-    /// Whenever this loop announces a new filter, it also withdraws one unused filter at once. So the number of this
-    /// loop's filters on the other nodes never exceeds the loop's own peak.
+    /// To keep unused filters from piling up on those nodes, each newly announced filter immediately replaces one from
+    /// this queue.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -31,7 +30,8 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// The filter that the other nodes are asked to forward; nil for an announcement from ``announce(for:_:)``.
+        /// The filter whose messages the other nodes should forward. It is nil if ``announce(for:_:)`` created the
+        /// announcement.
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
@@ -100,8 +100,10 @@ package struct Interests {
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes one subscription wait for a confirmation of its own, and returns the id to pass to `confirmed`. Used when
-    /// a responder or group member joins.
+    /// Makes a subscription wait for a confirmation that no other subscription shares. Used when a responder or group
+    /// member joins.
+    ///
+    /// - Returns: the id to pass to `confirmed`.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])

@@ -11,8 +11,8 @@ package struct Selector: Hashable {
     let size: Int
     /// Computed once, because thousands of subscriptions can share a selector.
     private let hash: Int
-    /// The key under which the result of checking `fields` is cached for a message. It is nil if there are only a few
-    /// fields, because checking them is then as fast as a cache lookup.
+    /// The key for caching whether a message matches `fields`. A selector with only a few fields has no key, because
+    /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
 
     /// A condition for a top-level key of the message.
@@ -38,7 +38,7 @@ package struct Selector: Hashable {
         }
     }
 
-    /// The smallest number of fields that gets a fingerprint.
+    /// A selector gets a fingerprint if it has at least this many fields.
     private static let fingerprintThreshold = 4
 
     /// The approximate memory use of a condition in addition to its text, in bytes.
@@ -79,8 +79,8 @@ package struct Selector: Hashable {
             case .anyEvent(let names): events = try Self.events(names, after: events)
             case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
-                // The refusal is sent once for each topic of the command, so it quotes only the start of the key. Count
-                // code points, because one `Character` can have any number of them.
+                // Quote only the start of the key, because the error is repeated for each topic in the command. Cut by
+                // code points, because a single `Character` can be arbitrarily long.
                 var subject: String { "the filter on \"\(String(key.unicodeScalars.prefix(64)))\"" }
                 do throws(JSONError) {
                     let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
@@ -169,7 +169,7 @@ struct SelectorStore {
 /// A message that is checked for many subscribers. Work that does not depend on the subscriber is done at most once.
 package struct SelectedMessage {
     let message: Message
-    /// Who may read the message, if it is a report about a schedule. The first subscriber's check sets it.
+    /// For a report about a scheduled job, caches who may read it. Filled in when the first subscriber is checked.
     var reportReaders: ScheduleReport.Readers?
     /// How many conditions on fields have been checked.
     package private(set) var checkedFieldCount = 0

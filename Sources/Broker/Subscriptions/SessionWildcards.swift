@@ -12,14 +12,14 @@ struct SessionWildcards {
     /// Copying an empty tree is much faster than creating one, and every session needs one.
     private static let noFilters = FilterTree<Void>()
 
-    /// The number of filter levels that count as one unit of work in ``costPerTopic``. Matching a topic against 32
-    /// levels takes about as long as all other work for that topic.
+    /// Matching a topic against this many filter levels adds 1 to ``costPerTopic``. It takes about as long as all the
+    /// other work for one topic.
     private static let levelsPerUnitOfWork = 32
 
     private var filters = noFilters
     /// The number of filters with each shape.
     private var shapes: [String: Int] = [:]
-    /// The number of levels in each shape, summed over all shapes.
+    /// The total number of levels in all distinct shapes.
     private var levelCount = 0
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
@@ -27,7 +27,8 @@ struct SessionWildcards {
 
     var isEmpty: Bool { shapes.isEmpty }
 
-    /// How much one topic counts towards ``ShardSettings/topicsPerTurn`` if it is matched against these filters.
+    /// The cost of matching one topic against these filters. ``ShardSettings/topicsPerTurn`` limits the sum of these
+    /// costs.
     var costPerTopic: Int { 1 + levelCount / Self.levelsPerUnitOfWork }
 
     /// Whether a filter can be added without exceeding ``shapeLimit``.

@@ -9,7 +9,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// How much the client's `since` cursors count towards the session's limit on cursor entries during the setup.
+    /// The number of entries in the client's `since` cursors that are charged to the session's limit until the setup
+    /// ends.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -19,7 +20,7 @@ package struct SubscribeTask {
     let channel: ChannelOptions
     /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
-    /// The generation of the topic for which the queue group was recorded; nil if the group has no record.
+    /// The topic's generation at the time when the queue group's record was stored; nil if the group has no record.
     var groupGeneration: UInt32?
     /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
     var isAnnounced: Bool
@@ -27,7 +28,7 @@ package struct SubscribeTask {
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
-    /// How much the task has added to ``Session/pendingStarts``.
+    /// This task's share of ``Session/pendingStarts``. It is subtracted again when the task ends.
     var startCount = 0
     /// Whether the search for topics that match the wildcard is still running.
     var isFindingStarts = false
@@ -59,8 +60,8 @@ package struct SubscribeTask {
 
     /// The start position that the client asked for in a topic.
     ///
-    /// If the client sent cursors only for other topics, the subscription starts at this topic's oldest message. But if
-    /// the client also gave a time for topics without a cursor (`.recent`), it starts at that time.
+    /// A client may send cursors for some topics but not for this one. The subscription then starts at the time given
+    /// in `.recent`, or at the oldest message if there is no such time.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

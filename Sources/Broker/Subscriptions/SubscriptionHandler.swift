@@ -60,8 +60,8 @@ final class SubscriptionHandler {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: how much the client's `since` cursors count towards the session's limit on cursor entries
-    ///   during the setup.
+    /// - Parameter entries: the number of entries in the client's `since` cursors that are charged to the session's
+    ///   limit until the setup ends.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -69,9 +69,9 @@ final class SubscriptionHandler {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // Replace any grant (extra rights on the topic) that an earlier subscription has left. Its unsubscribe may
-        // still be queued. If the new subscription inherited that grant, it would keep running after the grant expires,
-        // because the protocol adapter (dialect) no longer tracks the grant.
+        // An earlier subscription to this topic may have left a grant (extra rights), because its unsubscribe may still
+        // be queued. The new subscription must not inherit that grant. The protocol adapter no longer watches it, so
+        // nothing would end the subscription when the grant expires.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }
@@ -130,8 +130,8 @@ final class SubscriptionHandler {
         let topic = try topicHandler.findOrCreate(
             name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
-        // The error must not reveal that the topic exists, so it must match the error for a missing topic. That error
-        // says that `action` is forbidden. Report `action` here too, even though it was the read check that failed.
+        // Do not reveal that the topic exists. For a missing topic, the client would be told that `action` is
+        // forbidden. Throw the same error here, although the check that failed was for reading.
         throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -159,8 +159,8 @@ final class SubscriptionHandler {
         topicWorker.runOrEnqueue(.start(id), sessionIndex, &turn)
     }
 
-    /// Announces a responder or a group member to all nodes before its subscription is live. Any request or message
-    /// sent after the subscribe reply can then reach the subscriber.
+    /// Tells all nodes about a responder or group member before its subscription goes live. This way, it can receive
+    /// any request or message that is sent after the subscribe reply.
     private func announce(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact else {
             preconditionFailure("only a topic has responders and groups")
@@ -178,15 +178,15 @@ final class SubscriptionHandler {
         context.subscriptions.awaitAnnouncements(of: id, &turn)
     }
 
-    /// Activates a subscription immediately if it has nothing to wait for, which is the usual case. This avoids storing
-    /// the subscription's task.
+    /// A fast path that activates a subscription without storing a task for it. It applies when there is nothing to
+    /// wait for, which is the usual case.
     ///
-    /// - Returns: false if the subscription must go through the normal setup. That includes a subscription that must be
-    ///   refused, because only the normal setup sends refusals.
+    /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
+    ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A subscription with a grant (extra rights on the topic) must use the normal setup, or it could lose the
-        // grant. The call to `deliverThroughHeads` below can end an earlier subscription to the same topic. That
-        // removes the topic's grant unless a stored task still needs it, and only the normal setup stores the task.
+        // Skip the fast path if the subscription has a grant (extra rights on the topic). `deliverThroughHeads` below
+        // can end an earlier subscription to the same topic, which would remove the grant. The normal setup is safe
+        // from this, because it stores a task, and a stored task keeps the grant alive.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -223,8 +223,8 @@ final class SubscriptionHandler {
         awaitGroupRecord(id, through: context.sessions[sessionIndex].lastWrite, &turn)
     }
 
-    /// Lets a joining member wait until its group's record is durable. First waits until this loop has delivered the
-    /// records up to `sequence`, because the group is known only from its record.
+    /// Makes a new group member wait until the group's record is durable. This loop learns about the group from that
+    /// record, so it first waits until it has delivered the log up to `sequence`.
     func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
             let generation = task.groupGeneration

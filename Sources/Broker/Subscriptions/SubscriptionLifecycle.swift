@@ -77,13 +77,13 @@ final class SubscriptionLifecycle {
         }
     }
 
-    /// Where a subscription starts in a topic, as a cursor and any gaps; nil if the subscription wants only new
-    /// messages.
+    /// Returns the cursor at which a subscription starts in a topic, together with any gaps to report. Returns nil if
+    /// the subscription wants only new messages.
     func page(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
         let definition = context.topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The topic did not exist yet when the setup asked the log for start positions, so there is no result for it.
+        // The log returned no start position for this topic, because the topic was created after the lookup.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -128,9 +128,9 @@ final class SubscriptionLifecycle {
         presence.changeOccupancy(
             task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,
             to: task.channel.occupancy, &turn)
-        // Keep the client's cursors for topics that do not exist yet. They count towards the limit on cursor entries.
-        // Treat topics that the session may not read in the same way. If their cursors did not count, a client could
-        // use the limit to find out whether a private topic exists.
+        // Keep the client's cursors for topics that do not exist yet, and for topics that it may not read. Both kinds
+        // count towards the limit on cursor entries. If only the first kind counted, a client could probe the limit to
+        // find out whether a private topic exists.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
@@ -146,10 +146,9 @@ final class SubscriptionLifecycle {
         return replaced.presence
     }
 
-    /// Makes a session follow a topic that matches one of its wildcards.
-    ///
-    /// If the topic is new, the session reads it from the client's cursor in `since`, or from the beginning if there is
-    /// no such cursor. If the session has just gained read access to an existing topic, it gets only future messages.
+    /// Starts to deliver a topic that matches one of a session's wildcards. There are two cases:
+    /// - The topic is new. Delivery starts at the client's `since` cursor, or at the beginning if it sent none.
+    /// - The session has just gained read access to an existing topic. It gets only future messages.
     ///
     /// - Parameters:
     ///   - filters: the session's wildcards that match the topic, in any order.
@@ -167,8 +166,8 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // Limit the cursor to this node's latest offsets, as the log does for an existing table. If the client's
-            // cursor were ahead of them, the client would miss rows that reach this node later.
+            // The client's cursor may be ahead of this node. Move it back to this node's latest offsets, or the client
+            // would miss rows that arrive here later. The log does the same for existing tables.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(
@@ -181,8 +180,8 @@ final class SubscriptionLifecycle {
         feeds.follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
     }
 
-    /// Removes and returns the cursor that the client sent for a topic before the session could follow it. If several
-    /// subscriptions have such a cursor, the one whose filter sorts last wins.
+    /// Removes and returns the client's cursor for a topic that was missing or unreadable when the client subscribed.
+    /// If several subscriptions have a cursor for it, returns the one whose filter sorts last.
     private func removePendingCursor(for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex)
         -> Cursor?
     {
@@ -199,8 +198,8 @@ final class SubscriptionLifecycle {
         return found.max(by: { $0.filter < $1.filter })?.cursor
     }
 
-    /// Removes a session's grant for a topic, unless the session still has an active or pending subscription to that
-    /// topic. A grant is a set of extra rights that came with a subscription.
+    /// Removes the extra rights on a topic (the grant) that came with a subscription. Does nothing while the session
+    /// still has an active or pending subscription to that topic.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !context.sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             context.sessions[sessionIndex].subscriptions[filter] == nil,
@@ -341,9 +340,9 @@ final class SubscriptionLifecycle {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    /// Rechecks the responders and group members of a topic whose setup is still running. If the topic is gone or one
-    /// of them has lost access, its announcement is withdrawn. The setup itself continues, and checks the access again
-    /// in its last step.
+    /// Rechecks access for subscribers that are still joining a topic as responders or group members. If one of them
+    /// has lost access, or the topic is gone, the other nodes are told to forget it. Its setup is not cancelled here,
+    /// because the last setup step checks access again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
         for task in context.subscriptions.announcingTasks(in: name) {
             guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }
@@ -381,8 +380,8 @@ final class SubscriptionLifecycle {
         endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
-    /// Lets the session's next postponed wildcard subscription start. Does nothing while the session is at its limit of
-    /// start positions.
+    /// Starts the session's next postponed wildcard subscription, if the session is below its limit of pending start
+    /// positions.
     func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         guard !holdsTooManyStarts(sessionIndex), topicWork.resumePostponed(of: connection) else { return }
@@ -395,8 +394,8 @@ final class SubscriptionLifecycle {
 }
 
 extension TopicPage {
-    /// The start cursor, moved back to just before any gaps. A cursor after a gap would let the client skip the gap
-    /// without being told.
+    /// The start cursor, moved back to just before any gaps. Otherwise, a client that resumes from this cursor might
+    /// never learn about the gaps.
     var cursorBeforeGaps: Cursor {
         var startCursor = cursor
         for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }

@@ -8,7 +8,7 @@ import Model
 package struct Subscriptions {
     /// The number of live subscriptions.
     package private(set) var count = 0
-    /// How many of them have a wildcard.
+    /// The number of live subscriptions that have a wildcard.
     private(set) var wildcardCount = 0
     /// The connections that have subscribed to each wildcard, in the order of subscribing.
     private var wildcards = FilterTree<ConnectionList>()
@@ -16,7 +16,7 @@ package struct Subscriptions {
     /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
     private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
-    /// The keys of `tasks` that set up a responder or a group member, by topic.
+    /// For each topic, the ids of the tasks that are setting up a responder or a group member.
     private var announcing: [TopicName: Set<SubscribeTask.ID>] = [:]
     private var interests: Interests
 
@@ -105,7 +105,7 @@ package struct Subscriptions {
         _modify { yield &tasks[id] }
     }
 
-    /// The tasks that set up a responder or a group member in a topic, oldest first.
+    /// Returns the pending subscriptions of a topic's responders and group members, oldest first.
     func announcingTasks(in topic: TopicName) -> [SubscribeTask] {
         guard let ids = announcing[topic] else { return [] }
         return ids.sorted().compactMap { tasks[$0] }
@@ -125,8 +125,8 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes a subscription's setup state (its task) when the setup has succeeded. If other nodes forward messages
-    /// for the subscription, they continue to do so.
+    /// Removes a subscription's task after a successful setup. Unlike a cancellation, this does not tell other nodes to
+    /// stop forwarding messages.
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -140,7 +140,7 @@ package struct Subscriptions {
             if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
                 sessions[sessionIndex].tasks[task.filter] = nil
             }
-            // An emptied dictionary keeps its storage, so assign a new one. Most sessions never subscribe again.
+            // Free the storage that the empty dictionary still holds. Most sessions never subscribe again.
             if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
             sessions[sessionIndex].pendingStarts -= task.startCount
@@ -166,8 +166,9 @@ package struct Subscriptions {
         tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
-    /// Makes a subscription's setup wait until its queue group's record is durable. When the record is durable, the
-    /// caller must end the wait by confirming the returned id.
+    /// Makes a subscription's setup wait until its queue group has been stored durably.
+    ///
+    /// - Returns: the id that the caller must confirm to end the wait.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[id]!.interest = announcement

@@ -1,7 +1,7 @@
 import Model
 
-/// The state of one connection in one topic. If several subscriptions of the connection match the topic, they share
-/// this state.
+/// Tracks how one connection receives one topic. All of the connection's subscriptions that match the topic share this
+/// state.
 struct TopicFeed {
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
@@ -15,9 +15,8 @@ struct TopicFeed {
     enum Stage {
         /// The connection gets every new message, through a broadcast to the topic's list of receivers.
         case listed
-        /// The connection gets new messages, but the shard checks each one individually. The shard skips the messages
-        /// that the client already has: those that the cursor `seen` covers, and those up to the local sequence number
-        /// `after`.
+        /// The connection gets new messages, which the shard checks one by one. The shard skips a message that the
+        /// client already has, that is, one at or before the cursor `seen` or the local sequence number `after`.
         case selective(seen: Cursor, after: UInt64)
         /// The connection is catching up, and reads the messages from the log.
         indirect case reading(Reading)

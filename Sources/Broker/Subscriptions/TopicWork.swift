@@ -1,19 +1,18 @@
 import DequeModule
 import Model
 
-/// Jobs that affect many topics. They are spread over several iterations of the event loop, called turns.
+/// A queue of jobs that affect many topics. Each iteration of the event loop processes a limited number of topics, so a
+/// large job takes several iterations.
 ///
-/// The jobs of one session run in order, and the sessions are served round-robin. If a job has more topics than one
-/// turn can process, it continues in a later turn.
+/// The jobs of one session run in order, and the sessions are served round-robin.
 ///
 /// ``TopicWorker`` and ``SubscriptionLifecycle`` share one instance.
 package final class TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// Limits how many topic names a congested session can have in unread replies. The reply to a wildcard subscription
-    /// lists all matching topics. At the limit, the session's next wildcard subscription waits until the client has
-    /// read the earlier replies.
+    /// The reply to a wildcard subscription lists all matching topics, so it can be large. Once a congested client has
+    /// this many topic names in unread replies, its next wildcard subscription waits until it has read them.
     static let unreadTopicLimit = 4_096
 
     package enum Job {
@@ -26,14 +25,15 @@ package final class TopicWork {
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
-        /// Ends subscriptions. Subscribe requests that arrived earlier have task ids below `number`.
+        /// Ends subscriptions. `number` records when the request arrived: a subscription with a lower task id was
+        /// requested before it.
         case unsubscribe([TopicFilter], RequestReference, number: UInt64)
         case leave(Leaving)
         case checkAccess(AccessCheck)
     }
 
-    /// The work that remains after an unsubscribe request has removed its subscriptions: the session may have to stop
-    /// following some topics.
+    /// The second half of an unsubscribe request. The subscriptions are already removed, but delivery of their topics
+    /// still has to be stopped.
     package struct Leaving {
         let filters: [TopicFilter]
         let reference: RequestReference
@@ -52,7 +52,8 @@ package final class TopicWork {
     package struct AccessCheck {
         /// The topics that still have to be checked. Initially, these are all topics that the session follows.
         var followed: ArraySlice<TopicIndex>
-        /// Whether the check also looks for newly readable topics that match the session's wildcards, and follows them.
+        /// Whether the check also looks for topics that have become readable. If such a topic matches one of the
+        /// session's wildcards, the session starts to receive it.
         var offersTopics = true
         /// The last topic name that was compared with the session's wildcards. The search continues after this name.
         var last: TopicName?
@@ -63,8 +64,8 @@ package final class TopicWork {
     private let topicsPerTurn: Int
     /// Whether the next round of work is scheduled.
     private var isScheduled = false
-    /// The queued jobs of each session. While a job runs, it is not in the queue, but the session stays in this
-    /// dictionary, so that it counts as busy.
+    /// The queued jobs of each session. A session with a running job keeps its entry, even if its queue is empty, so
+    /// that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
     /// For each congested session, how many topics were listed in the replies that it got while congested.
@@ -72,8 +73,8 @@ package final class TopicWork {
     /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
     /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
-    /// For each session, the wildcard subscriptions that wait because the session holds too many start positions. They
-    /// wait outside `jobs`, because the jobs that free those positions must be able to run.
+    /// Wildcard subscriptions that cannot start yet, because their session is at its limit of pending start positions.
+    /// They are kept out of `jobs`, where they would block the jobs that bring the session back under the limit.
     private var postponed: [ConnectionID: Deque<SubscribeTask.ID>] = [:]
     /// The sessions that have a ``Job/startPostponed`` job in their queue.
     private var resuming: Set<ConnectionID> = []
@@ -106,11 +107,11 @@ package final class TopicWork {
     /// Subtracts `count` topics from the work limit for this iteration of the event loop.
     package func spend(_ count: Int) { left -= count }
 
-    /// How many more topics can be processed in this iteration of the event loop, if each counts as `cost` topics.
-    /// Rounds up, so that every job makes progress.
+    /// How many more topics this iteration of the event loop can process, if each one uses `cost` units of the work
+    /// limit. Rounds up, so that every job makes progress.
     func topicsLeft(costing cost: Int) -> Int { (left + cost - 1) / cost }
 
-    /// Like ``spend(_:)``, for topics that each count as `cost` topics.
+    /// Subtracts `count` topics from the work limit, at `cost` units each.
     func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
 
     /// Adds a job to the end of its session's queue.
@@ -119,11 +120,10 @@ package final class TopicWork {
         jobs[connection, default: Deque()].append(job)
     }
 
-    /// Queues a check of what a session may read.
-    ///
-    /// The check is split into two jobs. The first job stops following the topics that the session may no longer read.
-    /// This job goes to the front of the queue, so that a client cannot delay a revocation by sending many requests.
-    /// The second job goes to the back. It starts following newly readable topics that match the session's wildcards.
+    /// Queues a check of what a session may read, as two jobs:
+    /// 1. Stop delivering the topics that the session may no longer read. This job goes to the front of the queue, so
+    ///    that a client cannot delay it by sending many requests.
+    /// 2. Start delivering newly readable topics that match the session's wildcards. This job goes to the back.
     package func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         var followed = followed
@@ -210,9 +210,9 @@ package final class TopicWork {
         return true
     }
 
-    /// Removes and returns the session's oldest postponed subscription. It may have been cancelled in the meantime.
+    /// Removes and returns the session's oldest postponed subscription, which may have been cancelled while it waited.
     ///
-    /// - Parameter hasRoom: if false, the subscription stays postponed until it is resumed again.
+    /// - Parameter hasRoom: pass false to leave the subscription postponed. The result is then nil.
     func popPostponed(of connection: ConnectionID, if hasRoom: Bool) -> SubscribeTask.ID? {
         resuming.remove(connection)
         guard hasRoom else { return nil }
@@ -229,8 +229,8 @@ package final class TopicWork {
         _modify { yield &activations[connection] }
     }
 
-    /// Called before a session starts to follow a topic. The session may have a wildcard subscription that is still
-    /// collecting its topics. If that wildcard matches the topic, the topic is added to the collection.
+    /// Adds a topic to the session's pending wildcard subscription, if that wildcard matches the topic and is still
+    /// collecting topics. Call this before the session starts to receive the topic.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {

@@ -115,7 +115,7 @@ final class TopicWorker {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .startPostponed:
-            // The session may have reached its limit of start positions again while this job was queued.
+            // While this job was queued, the session may have reached its limit of pending start positions again.
             let isFull = subscriptionLifecycle.holdsTooManyStarts(sessionIndex)
             guard let id = topicWork.popPostponed(of: context.sessions[sessionIndex].connection, if: !isFull),
                 let filter = context.subscriptions[task: id]?.filter
@@ -145,8 +145,8 @@ final class TopicWorker {
         }
         // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
-        // Postpone a subscription only before it starts to search for topics. A search that has started always
-        // finishes, even if it exceeds the limit on start positions.
+        // The limit on pending start positions is checked only before the search for matching topics begins. Once
+        // begun, the search always runs to the end.
         if last == nil,
             subscriptionLifecycle.holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection)
         {
@@ -303,8 +303,8 @@ final class TopicWorker {
 
     // MARK: Permissions
 
-    /// Stops following topics that the session may no longer read. Then follows topics that match its wildcards and
-    /// that it may read now.
+    /// Applies a change of permissions. First stops delivering the topics that the session may no longer read. Then
+    /// starts delivering newly readable topics that match its wildcards.
     private func checkAccess(_ check: TopicWork.AccessCheck, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> TopicWork.Job?
     {
@@ -339,9 +339,9 @@ final class TopicWorker {
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                // Keep a subscription that was requested after the unsubscribe. But always cancel the setup of a
-                // responder or group member. It may already have been announced to the other nodes, and this
-                // unsubscribe can withdraw the announcement.
+                // Keep a subscription that was requested after the unsubscribe, unless it is for a responder or group
+                // member. Those are cancelled too, because this unsubscribe may already make the other nodes forget
+                // them.
                 if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
                     continue
                 }
@@ -389,7 +389,7 @@ final class TopicWorker {
                 context.subscriptions[task: id]!.startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // Count the queued read as well. It needs its own count, because it stays in the queue even if the task is
+            // Count the queued read separately from the task, because the read stays queued even if the task is
             // cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
@@ -399,11 +399,11 @@ final class TopicWorker {
         return found
     }
 
-    /// Delivers all pending messages up to the latest offsets of the given topics. A subscriber that is added next
-    /// receives exactly the messages after those offsets.
+    /// Delivers the pending messages of the given topics, so that a subscriber who is added next receives only newer
+    /// ones.
     ///
-    /// If the messages do not fit into this step, the subscriber starts where the delivery has stopped. It then also
-    /// gets some messages that were published while its request was pending.
+    /// There may be too many pending messages to deliver at once. The new subscriber then also receives the remainder,
+    /// which was published while its request was waiting.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     private func advanceToHeads(_ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn) -> [TopicIndex]

@@ -2,8 +2,8 @@ import Model
 
 /// A wildcard subscription that is becoming live, topic by topic.
 ///
-/// 1. The shard gathers the matching topics. The session starts to follow those that it does not follow yet, and gets a
-/// cursor in each. Their messages are held back.
+/// 1. The shard finds the matching topics and gives the session a cursor in each. Messages of newly added topics are
+///    held back.
 /// 2. The client receives the subscribe reply with these cursors.
 /// 3. The shard starts to deliver the messages, one topic after another.
 struct WildcardActivation {
@@ -17,7 +17,7 @@ struct WildcardActivation {
     private(set) var topics: [TopicIndex] = []
     /// The entries of `topics` that the session still follows. The set is empty once the subscribe reply has been sent.
     private var gathered: Set<TopicIndex> = []
-    /// How many entries of `topics` have been released for delivery; nil until the subscribe reply is sent.
+    /// The number of entries in `topics` whose delivery has started; nil until the subscribe reply is sent.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {
@@ -47,7 +47,7 @@ struct WildcardActivation {
         return topics.filter { left.remove($0) != nil }
     }
 
-    /// Returns the next topic whose messages can be released; nil if there are none left.
+    /// Returns the next topic whose delivery can start; nil if there are none left.
     mutating func release() -> TopicIndex? {
         guard let released, released < topics.count else { return nil }
         self.released = released + 1

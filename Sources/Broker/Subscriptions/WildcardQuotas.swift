@@ -1,16 +1,16 @@
-/// Limits the wildcard shapes of each user's sessions on one event loop. See ``SessionWildcards`` for *shape*.
+/// Limits the wildcard filters of each user on one event loop. The limits count *shapes*: filters have the same shape
+/// if their wildcards are in the same positions (``SessionWildcards``).
 ///
-/// When a topic is created or changed, the loop searches the wildcards of all sessions, and then visits each
-/// subscription that matches. A limit for each connection is not enough, because a user can open many connections.
+/// Whenever a topic is created or changed, the loop must find and visit every matching subscription. A per-connection
+/// limit would not bound that work, because a user can open many connections.
 struct WildcardQuotas {
-    /// Limits the total number of levels in one user's deep shapes. A shape is deep if it has more than
-    /// ``ConsumerLimits/shallowLevels`` levels. Each shape counts once, even if many sessions use it. The limit bounds
-    /// the time to search the wildcards.
+    /// Bounds the time to search one user's wildcards. Their distinct shapes (arrangements of wildcards) may have at
+    /// most this many levels in total. Shapes with up to ``ConsumerLimits/shallowLevels`` levels are not counted.
     static let deepLevelsPerUser = 2_048
     /// How many shapes a session can have before further ones count towards ``extraShapesPerUser``.
     static let freeShapesPerSession = 16
-    /// The maximum number of extra shapes in all sessions of one user. A session's extra shapes are those beyond
-    /// ``freeShapesPerSession``. The limit bounds the number of subscriptions that can match one topic.
+    /// Each session gets ``freeShapesPerSession`` wildcard shapes for free. Beyond those, all sessions of one user
+    /// share this allowance. It bounds the number of subscriptions that can match one topic.
     static let extraShapesPerUser = 1_024
 
     private struct Usage {
@@ -23,9 +23,9 @@ struct WildcardQuotas {
     /// Contains only the users who use some of their quota.
     private var users: [String: Usage] = [:]
 
-    /// Why a session cannot add a shape that is new to it; nil if it can.
+    /// Returns the reason why a session may not add a new wildcard shape; nil if it may.
     ///
-    /// - Parameter others: the number of the session's other shapes.
+    /// - Parameter others: how many shapes the session already has.
     func refusal(of shape: String, besides others: Int, for user: String) -> Refusal? {
         guard let usage = users[user] else { return nil }
         if others >= Self.freeShapesPerSession, usage.extraShapes >= Self.extraShapesPerUser {
@@ -63,7 +63,7 @@ struct WildcardQuotas {
         if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
     }
 
-    /// The number of levels of a deep shape; nil for other shapes.
+    /// Returns a shape's number of levels if it exceeds ``ConsumerLimits/shallowLevels``; otherwise nil.
     private static func deepLevels(in shape: String) -> Int? {
         let levels = SessionWildcards.levels(in: shape)
         return levels > ConsumerLimits.shallowLevels ? levels : nil

@@ -20,7 +20,8 @@ final class RowDeleter {
 
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }
 
-    /// Starts to read the rows that the table's waiting publishes will delete, as of the local sequence number `last`.
+    /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
+    /// local sequence number `last`.
     func readRows(of table: TopicName, through last: UInt64, _ turn: inout Turn) {
         rowDeletions.readRows(of: table, through: last, context.topics, &turn)
     }
@@ -30,7 +31,7 @@ final class RowDeleter {
         rowDeletions.rowRead(id, result, of: table, &context.sessions)
     }
 
-    /// Refuses the publishes that are queued for a table, because the table was deleted or replaced by a concurrent
-    /// creation.
+    /// Refuses the publishes that are queued for a table. Called when the table is deleted, or replaced by a topic that
+    /// another node created at the same time.
     func tableEnded(_ table: TopicName, _ turn: inout Turn) { rowDeletions.tableEnded(table, &context.sessions, &turn) }
 }

@@ -20,7 +20,8 @@ package struct RowDeletions {
         queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)
     }
 
-    /// Starts to read the rows that the table's waiting publishes will delete, as of the local sequence number `last`.
+    /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
+    /// local sequence number `last`.
     package mutating func readRows(of table: TopicName, through last: UInt64, _ topics: Topics, _ turn: inout Turn) {
         let generation = topics[table]?.definition.generation ?? 0
         for (index, key) in queues[table]?.readable ?? [] {
@@ -42,8 +43,8 @@ package struct RowDeletions {
         queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id)
         var batch = PublishBatch()
         for (draft, entry) in queues[table]?.removeReady() ?? [] {
-            // A publish with `stored` or `replicated` still counts as pending, because its reply must wait for the
-            // disk.
+            // If the client asked for a `stored` or `replicated` acknowledgement, its reply stays pending until the
+            // message is on disk.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             sessions.release(bytes: entry.heldBytes, of: entry.connection)
             batch.drafts.append(draft)
@@ -54,9 +55,11 @@ package struct RowDeletions {
         return batch
     }
 
-    /// Refuses the publishes that are queued for a table, because the table was deleted or replaced by a concurrent
-    /// creation. They must not go to a new topic with the same name. That topic may have other permissions, or may be a
-    /// stream, which shows every message to all its readers.
+    /// Refuses the publishes that are queued for a table. Called when the table is deleted, or replaced by a topic that
+    /// another node created at the same time.
+    ///
+    /// The publishes must not go to a new topic with the same name, because the wrong users could read them there. That
+    /// topic may have other permissions, or be a stream without per-row access control.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)

@@ -1,42 +1,41 @@
 import Model
 
-/// Defers the reply to a topic's creation, change or deletion until the reachable peers have confirmed it.
+/// Delays the reply to a topic's creation, change or deletion until the reachable peers have confirmed it.
 ///
-/// Every node writes to the registry without asking the others, so a concurrent write on a peer can override a write on
-/// this node. Without the wait, a client could be told that its topic is private, although another client's write has
-/// won and set different permissions.
+/// Each node writes to the topic registry without asking the others, so one write can override a concurrent one.
+/// Without the delay, a client could be told that its topic is private, while a write on another node has made it
+/// public.
 ///
-/// A write is confirmed when both of these are true:
-/// - Every reachable peer has received the write.
-/// - This node has every registry record that each of those peers wrote before receiving the write.
+/// A peer has confirmed a write when both of these are true:
+/// - The peer has received the write, and so checks permissions against it.
+/// - This node has every registry record that the peer wrote before then, so no conflicting write is still on its way.
 ///
-/// From then on, all nodes check permissions against the write, and no concurrent write can still arrive.
+/// Confirmation happens in rounds, one at a time. Each round sends a ``RegistryProbe`` to the peers, and covers all
+/// writes that were made before the round began.
 ///
-/// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
-/// confirms all writes that were made before the round began.
-///
-/// A round normally stops waiting for a slow peer after a timeout, and its writes succeed. That is not safe for a write
-/// that *restricts access*: one that creates a private topic, makes a topic private, or takes rights on a private topic
-/// away. The client would go on to publish secrets, while the slow peer still lets others read them. Such a write waits
-/// longer, and then fails.
+/// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
+/// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
+/// waits longer and then fails. If it succeeded, the client might publish secrets that others can still read on the slow
+/// peer.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
     private var waiting: [Write] = []
-    /// For each connection and topic, the latest write that has not been answered yet. If a connection overrides its
-    /// own earlier write, that is not a conflict.
+    /// The latest unanswered write of each connection to each topic. It is used to tell a real conflict from a
+    /// connection that overwrites its own earlier write.
     private var latest: [Key: Write] = [:]
-    /// For each connection and topic, the local sequence number of the last write that was overridden by another
-    /// client. The connection's earlier writes to that topic count as overridden too.
+    /// For each connection and topic, a local sequence number. The connection's writes up to this number have been
+    /// overridden by another client.
     private var overriddenThrough: [Key: UInt64] = [:]
-    /// The peers that did not confirm a round in time. New rounds skip each of these peers until the given time.
+    /// The peers that recently failed to confirm writes in time. Each is not asked again until the given time.
     private var lagging: [NodeID: MonotonicTime] = [:]
 
-    /// After this time, a round ends without the peers that have not confirmed it.
+    /// How long to wait for the peers to confirm a write. Slower peers are skipped.
     private static let timeout = Duration.seconds(2)
-    /// The timeout of a round in which a write restricts access. After this time, that write fails.
+    /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
-    /// How long rounds ignore a peer after a timeout. Otherwise a peer with a full disk would delay every write.
+    /// After a peer times out, writes do not wait for it for this long. Otherwise a peer with a full disk would delay
+    /// every write.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes. It doubles with each probe.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -49,7 +48,7 @@ struct TopicConfirmations {
         let reference: RequestReference
         /// Whether the write sets a private permission mask that may take rights away.
         let removesRights: Bool
-        /// True if the round timed out before a reachable peer confirmed it.
+        /// True if the wait timed out while the confirmation of a reachable peer was still missing.
         var isInDoubt = false
 
         fileprivate var restrictsAccess: Bool {
@@ -79,14 +78,14 @@ struct TopicConfirmations {
         let position: UInt64
         let start: MonotonicTime
         let restrictsAccess: Bool
-        /// The peers that have not confirmed the round. A peer's value is nil until the peer answers that it has this
-        /// node's registry records up to `position`. The value then holds that answer, until this node has also
-        /// received the peer's records.
+        /// The peers that have not confirmed the round. Each peer goes through two steps:
+        /// 1. The value is nil while this node waits to hear that the peer has its records up to `position`.
+        /// 2. The value is the peer's answer while this node waits to receive the peer's own records.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether the round lacks the confirmation of a peer that is able to give it. A peer with a full disk cannot
-        /// answer, but it creates no topics and stores no new messages either.
+        /// Whether a confirmation is still missing. A peer with a full disk cannot answer, and is ignored. That is
+        /// safe, because such a peer cannot create topics or store messages either.
         func lacksConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }
@@ -116,11 +115,10 @@ struct TopicConfirmations {
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
-    /// Handles a probe that could not be delivered. If the cluster has a node that is too old to read probes, the round
-    /// stops waiting for this probe's peer.
+    /// Handles a confirmation request (a probe) that did not reach its peer.
     ///
-    /// If all nodes can read probes, the round keeps waiting. The probe may have been lost because the queue to the
-    /// peer is full, and that is no reason to skip the confirmation.
+    /// Normally, the round keeps waiting, because the cause may be just a full send queue. But if the cluster has a
+    /// node that is too old to understand probes, the round stops waiting for that peer.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
@@ -173,8 +171,8 @@ struct TopicConfirmations {
             guard write.isInDoubt, write.restrictsAccess else { return nil }
             return write.removesRights ? .unconfirmedPermission(name) : .unconfirmedCreation(name)
         }
-        // Refuse an overridden creation with `topicExists`. A retry would get the same error, and clients that always
-        // try to create their topic expect it.
+        // The client lost a race to create the topic. Report `topicExists`, as a retry would. Clients that create their
+        // topic without checking first already expect this error.
         if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
         return .changedConcurrently(name)
     }
@@ -201,8 +199,8 @@ extension PermissionMask {
 }
 
 extension TopicDefinition {
-    /// Whether both definitions agree in the properties that are fixed at creation. This lets both requests succeed if
-    /// two nodes create the same topic with equal definitions.
+    /// Whether both definitions have the same values for the properties that are fixed at creation. If so, two nodes
+    /// can create the topic at the same time, and both requests succeed.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
     }
@@ -214,7 +212,8 @@ extension Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client whose new private topic is unconfirmed: another user may have created it on a peer too.
+    /// The error when a client has created a private topic, but a peer has not confirmed it in time. Another user may
+    /// have created a topic with the same name on that peer.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
@@ -237,8 +236,8 @@ package struct RegistryProbe: Equatable, Sendable {
 
     /// Builds the answer to this probe. Runs on the peer, with the peer's `ledger`.
     func answer(from ledger: any Ledger) -> RegistryProgress {
-        // Check for the sender's records first, and read this node's position afterwards. That position then covers
-        // everything that this node wrote before it received the sender's records.
+        // The order matters: check for the sender's records first, then read this node's position. This way, the
+        // position includes every record that this node wrote before the sender's records arrived.
         let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
             probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,

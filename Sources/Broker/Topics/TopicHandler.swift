@@ -61,16 +61,17 @@ final class TopicHandler {
         let result = context.ledger.createTopic(
             try creationOnFirstUse(name, toDo: action, defaults: defaults, by: context.sessions[sessionIndex].principal)
         )
-        // Look for the topic even after a failure. Another event loop may have created it first.
+        // Look for the topic even if the creation failed. Another event loop may have created it first.
         if context.find(name, &turn) == nil, context.isOutdated(name) { context.deliverAll(&turn) }
         if let topic = context.topics.index(of: name) { return topic }
         if case .failure(let refusal) = result { throw refusal }
         throw .topicUnknown(name)
     }
 
-    /// Creates a topic if the session may do so. Returns false if the topic exists, but this loop does not know it yet.
+    /// Creates a topic if the session may do so.
     ///
     /// - Parameter channel: the options of a subscription, which can give the session extra rights on the topic.
+    /// - Returns: false only if the topic exists but this event loop has not learned about it yet.
     func createOnFirstUse(
         _ name: TopicName, toDo action: AccessAction, _ defaults: TopicDefaults?, grant channel: ChannelOptions?,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -85,9 +86,9 @@ final class TopicHandler {
         return context.find(name, &turn) != nil || !context.isOutdated(name)
     }
 
-    /// Returns the topic that a first use creates.
+    /// Decides the owner and settings of a topic that is created automatically on first use.
     ///
-    /// - Throws: a refusal if this use may not create the topic.
+    /// - Throws: a refusal if the client may not create the topic in this way.
     private func creationOnFirstUse(
         _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults?, by principal: Principal
     ) throws(Refusal) -> TopicCreation {
@@ -97,8 +98,8 @@ final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
-        // A client with delegated rights is checked only by its protocol's own access rules, so it could create topics
-        // with any names. To leave room for others, such a client gets a stricter topic limit: half the usual one.
+        // Some protocols check their clients with their own access rules (delegated rights). Those clients could create
+        // topics with any names. To leave room for other users, apply half the usual topic limit to them.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -138,9 +139,9 @@ final class TopicHandler {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
         guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
-        // Require a majority, because the new topic copies its permissions from this node's definition. If this node is
-        // cut off, it may have missed a change that made the topic private. The copy would then undo that change
-        // permanently.
+        // The new topic copies its permissions from this node's view of the old one, so that view must be current. A
+        // node that cannot reach a majority may have missed that the topic became private. It would then make the topic
+        // public again.
         guard context.peers.reachable.count + 1 > context.ledger.memberCount / 2 else {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
@@ -173,7 +174,8 @@ final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // An unchanged private mask counts too, because the client may be repeating a change that was not confirmed.
+        // Setting the same private permissions again also counts as removing rights. The client may be retrying a
+        // change that the peers did not confirm the first time.
         let old = definition.settings.permission
         let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
@@ -197,8 +199,9 @@ final class TopicHandler {
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Continues to list topics. Returns false if the listing is not finished: the session has scanned as many names as
-    /// it may at one time, and must pause to let other sessions run.
+    /// Continues to list topics. It scans only a limited number of names at a time, so that other sessions can run.
+    ///
+    /// - Returns: whether the listing is finished.
     private func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Bool
     {
@@ -281,9 +284,9 @@ final class TopicHandler {
         return nil
     }
 
-    /// Checks a request to create a topic that, according to the configuration, belongs to another user. The client may
-    /// create only the kind of topic that a first publish would create: a stream with the configured settings. The
-    /// client must also be allowed to publish to that stream.
+    /// Checks a request to create a topic whose name the configuration reserves for another user. The request may do no
+    /// more than a first publish would do. So it must ask for a stream with the configured settings, and the client
+    /// must be allowed to publish to it.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {
@@ -354,8 +357,8 @@ final class TopicHandler {
                 context.topics.confirmations.append(pending, replacing: replaced, &turn)
             }
         }
-        // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that
-        // this loop has not applied yet.
+        // Apply pending records even if the request failed. It may have failed because of a topic change that this loop
+        // has not applied yet.
         context.deliverPending(&turn)
     }
 

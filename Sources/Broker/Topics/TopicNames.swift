@@ -61,12 +61,12 @@ struct TopicNames {
         var last: TopicName?
     }
 
-    /// Returns the next names that match a filter, in order. Checks only names that start with the part of the filter
-    /// before its first wildcard.
+    /// Returns the next page of names that match a filter, in order. For a filter such as `a/b/+`, only the names under
+    /// `a/b` are scanned.
     ///
     /// - Parameters:
     ///   - filter: nil for all names.
-    ///   - last: where the previous portion ended; nil for the first portion.
+    ///   - last: where the previous page ended; nil for the first page.
     ///   - limit: how many names to check.
     func matching(_ filter: TopicFilter?, after last: TopicName? = nil, limit: Int) -> Portion {
         var portion = Portion()
@@ -79,9 +79,8 @@ struct TopicNames {
                 return false
             }
         }
-        // For the filter "a/#", start the search at a string that sorts just before "a/". Starting at "a/" itself could
-        // miss names: Unicode can encode the same text in several ways, so Swift may sort a name that begins with "a/"
-        // before "a/" itself.
+        // For the filter "a/#", start at a string that sorts just before "a/". Swift normalizes Unicode when it
+        // compares strings, so a name that begins with "a/" may sort before "a/" and would be missed.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

@@ -15,8 +15,8 @@ package struct TopicRanking: Sendable {
 
     private let order: Order
     private let limit: Int
-    /// Each topic's count of published messages when the topic was first sampled. A topic's rate is calculated from how
-    /// much its count has grown since then.
+    /// The first sample of each topic's number of published messages. The message rate is calculated from the growth
+    /// since that sample.
     private var baselines: [TopicName: (published: Double, time: MonotonicTime)] = [:]
     /// The highest-ranking topics so far, highest value first. Topics with equal values stay in the order in which they
     /// were added.

@@ -15,10 +15,10 @@ package struct TopicState {
     var retainedSequence: UInt64 = 0
     /// For each partition, the last offset that this loop has delivered.
     var delivered: Heads
-    /// Whether read access must be checked for each message. This is true for reports about schedules, and for tables
-    /// in which some rows are visible only to certain readers.
+    /// Whether read access must be checked for each message. This applies to the topic that reports on scheduled jobs,
+    /// and to tables with rows that only certain users may read.
     var isRestricted: Bool
-    /// Whether each delivered message carries its number in this node's order of arrival. See ``NumberedHistory``.
+    /// Whether the topic's messages are numbered in the order in which they reach this node. See ``NumberedHistory``.
     var isNumbered = false
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
@@ -39,8 +39,8 @@ package struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Ignores the partitions that `cursor` marks as
-    /// completely read.
+    /// Whether this loop has delivered every message up to `cursor`. Partitions that the cursor marks as completely
+    /// read are not compared.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
@@ -48,7 +48,8 @@ package struct TopicState {
     /// Whether nothing on this loop needs the topic's messages.
     var isUnread: Bool { audience == nil && !isNumbered && !holdsGroups && !holdsConsumers }
 
-    /// Marks a new message as delivered if nothing on this loop needs it. Otherwise returns false and changes nothing.
+    /// Tries to skip a message that nothing on this loop needs, by marking it as delivered. Returns whether it
+    /// succeeded.
     mutating func skipIfUnread(_ message: Message, in partition: Partition, sequence: UInt64) -> Bool {
         guard isUnread, message.row == nil, message.generation == definition.generation,
             message.offset > delivered[partition]
@@ -82,8 +83,7 @@ extension TopicState {
         }
     }
 
-    /// Use this property to change the audience. It allocates the storage if needed, and frees it if the audience is
-    /// empty afterwards.
+    /// Write access to `audience`. It allocates the storage on demand, and frees it when no readers are left.
     private var editedAudience: Audience {
         get { audience?.value ?? Audience() }
         _modify {

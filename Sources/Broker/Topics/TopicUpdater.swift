@@ -44,8 +44,9 @@ final class TopicUpdater {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         subscriptionLifecycle.joinWaiting(topic, &turn)
-        // Announce pending departures at once. A presence member that waited for this topic may have left, or may not
-        // be allowed to read the topic. The topic's owner must not see the state of such a member.
+        // Clients can join a topic's presence before the topic exists. Some of them may since have left, or may not be
+        // allowed to read the new topic. Announce their departures now, so that the topic's owner never sees their
+        // presence state.
         presence.announceDepartures(from: definition.name, &turn)
     }
 
@@ -118,8 +119,8 @@ final class TopicUpdater {
 
     private func joinFollowersOfWildcards(_ topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
         guard let name = context.topics[ifKnown: topic]?.name else { return }
-        // Search for matching wildcards once for all sessions. A search for each session would cost much more than
-        // adding that session to the topic.
+        // Look up the matching wildcards of all sessions in one search. Searching separately for each session would be
+        // much slower.
         var connections: [ConnectionID] = []
         var filters: [ConnectionID: [TopicFilter]] = [:]
         for (filter, subscribers) in context.subscriptions.wildcards(matching: name) {

@@ -16,7 +16,7 @@ package struct Topics {
     private(set) var names = TopicNames()
     /// The number of topics that each user owns.
     private(set) var countsOfOwners: [String: Int] = [:]
-    /// The topics that have at least one follower.
+    /// The topics that at least one session receives.
     private var followed: Set<TopicIndex> = []
     /// The topics whose catch-up buffers may hold messages.
     private var buffered: Set<TopicIndex> = []
@@ -35,7 +35,7 @@ package struct Topics {
 
     var count: Int { indexes.count }
 
-    /// Whether any topic has a follower.
+    /// Whether any session receives any topic.
     var hasFollowers: Bool { !followed.isEmpty }
 
     package func index(of name: TopicName) -> TopicIndex? {
@@ -47,11 +47,10 @@ package struct Topics {
     /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the whole struct.
     mutating func indexWithoutCopying(of name: TopicName) -> TopicIndex? { index(of: name) }
 
-    /// Skips the messages that nobody on this loop reads, and marks them as delivered. This is several times faster
-    /// than delivering them one by one. Starts at the index `start`, and stops at the first record that cannot be
-    /// skipped.
+    /// Marks messages that nobody on this loop reads as delivered, which is several times faster than normal delivery.
+    /// Starts at the index `start`, and stops at the first record that needs normal delivery.
     ///
-    /// - Returns: the index of the first record that the shard must handle itself.
+    /// - Returns: the index of that record, or the end of the batch.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int) -> Int {
         for next in start..<batch.count {
             let (sequence, record) = (batch[next].sequence, batch[next].record)
@@ -160,7 +159,8 @@ package struct Topics {
         return (list, true)
     }
 
-    /// Registers a reader of the log. The most recent messages are kept while there is a reader.
+    /// Registers a reader that is catching up from the log. While there is such a reader, the topic's most recent
+    /// messages are buffered in memory.
     package mutating func addReader(of topic: TopicIndex) { self[topic].addReader(after: deliveredThrough) }
 
     package mutating func removeReader(of topic: TopicIndex) { self[topic].removeReader() }
@@ -178,11 +178,10 @@ package struct Topics {
         (buffered, bufferedBytes) = ([], 0)
     }
 
-    /// Returns the definition to use when checking who may read a topic.
+    /// Returns the definition that decides who may read a topic. Normally, this is the topic's own.
     ///
-    /// This is normally the topic's own definition. A dead-letter topic uses the current definition of its source topic
-    /// instead. If the source was deleted or recreated, only the owner may read the dead letters. The dead-letter
-    /// topic's own permission mask cannot be used, because it does not follow changes to the source's mask.
+    /// A dead-letter topic uses the current definition of its source topic, so that permission changes apply to both.
+    /// If the source was deleted or recreated, only the owner may read the dead letters.
     func readDefinition(of state: TopicState) -> TopicDefinition {
         let own = state.definition
         guard let name = state.name.deadLetterSource else { return own }
