@@ -15,8 +15,8 @@ import Model
 ///
 /// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
 /// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
-/// waits longer and then fails. If it succeeded, the client might publish secrets that others can still read on the slow
-/// peer.
+/// waits longer and then fails. If it succeeded, the client might publish secrets that others can still read on the
+/// slow peer.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
