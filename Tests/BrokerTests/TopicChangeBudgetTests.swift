@@ -30,6 +30,7 @@ struct TopicChangeBudgetTests {
         finishDelivery()
         #expect(bench.shard.wildcardCount == 10)
 
+        #expect(processed([.createTopic(.init(name: names[0]))]) == 1)
         bench.ledger.hasTopicChangeBacklog = true
         #expect(processed([.publish(.init(topic: names[0], payload: [49])), .destroyTopic(names[0])]) == 1)
     }
