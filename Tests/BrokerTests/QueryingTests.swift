@@ -54,6 +54,16 @@ struct QueryingTests {
             ])
     }
 
+    @Test("does not parse a query again, but still checks the right to read its topics")
+    func parsedQuery() throws {
+        bench.create("secret", mask: .ownerOnly)
+        var query = Query(sql: "parsing this would fail")
+        query.statement = try SQLStatement("SELECT * FROM secret")
+        let (owner, guest) = (bench.open(0), bench.open(1, Principal(user: "bob", roles: ["user"])))
+        for client in [owner, guest] { bench.send(.query(query), from: client) }
+        #expect(bench.queries.map(\.task.connection) == [owner])
+    }
+
     @Test("refuses what is no query, with the reason")
     func refusal() {
         let client = bench.open(0)

@@ -83,14 +83,6 @@ package enum ScheduleReport {
         return topics.allSatisfy { principal.isWithinClaim(.read, $0) }
     }
 
-    /// The topics that an action reads or publishes to, without duplicates.
-    package static func topics(of action: Schedule.Action) -> [String] {
-        switch action {
-        case .publish(let topic, _, _, _): [topic.text]
-        case .query(let sql, _): Set((try? SQLStatement(sql))?.tables.map(\.name) ?? []).sorted()
-        }
-    }
-
     /// Extracts the schedule's owner and topics from a report. These values determine who can see the report. Returns
     /// nil if the report names no topics, as in reports from earlier versions of Roost.
     static func audience(of payload: [UInt8]) -> (owner: String?, topics: [TopicName])? {

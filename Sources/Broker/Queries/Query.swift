@@ -11,6 +11,8 @@ import Model
 package struct Query: Sendable {
     /// One `SELECT` in SQLite's dialect, as the client wrote it. It may end with a `;`.
     package var sql: String
+    /// The parsed form of `sql`, if the caller has it already. Otherwise, the event loop parses `sql`.
+    package var statement: SQLStatement?
     /// The values for `?`, `?NNN`, `:name`, `@name` and `$name`.
     package var parameters: QueryParameters
     /// The client's own limits. The node's limits apply too, and the lower value wins.

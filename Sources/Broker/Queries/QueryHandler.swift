@@ -42,7 +42,8 @@ final class QueryHandler {
     ) {
         let connection = context.sessions[sessionIndex].connection
         do throws(Refusal) {
-            let statement = try SQLStatement(query.sql)
+            let statement: SQLStatement
+            if let parsed = query.statement { statement = parsed } else { statement = try SQLStatement(query.sql) }
             let tables = try readableTopics(of: statement, sessionIndex, &turn)
             let id = QueryID(rawValue: turn.nextNumber())
             let principal = context.sessions[sessionIndex].principal

@@ -1,6 +1,7 @@
 import Broker
 import Clustering
 import Dialects
+import Dispatch
 import JSON
 import Logging
 import Model
@@ -16,6 +17,9 @@ final class ScheduleRunner: Sendable {
     private let engine: Engine
     private let scheduler: Mutex<Scheduler>
     private let loop = Mutex<Task<Void, Never>?>(nil)
+    /// Parses the SQL of the schedules. A long statement takes tens of milliseconds, and many can be due at once, so
+    /// they must not be parsed on a thread that serves clients.
+    private let parsingQueue = DispatchQueue(label: "roost.schedules")
 
     init(engine: Engine) {
         self.engine = engine
@@ -57,7 +61,10 @@ final class ScheduleRunner: Sendable {
         for firing in firings { bySchedule[firing.schedule.id, default: []].append(firing) }
         for (id, firings) in bySchedule {
             Task {
-                for firing in firings { await self.fire(self.withCurrentRights(firing)) }
+                for firing in firings {
+                    let plan = await self.plan(for: firing.schedule.action)
+                    await self.fire(self.withCurrentRights(firing), plan)
+                }
                 self.scheduler.withLock { $0.finished(id) }
             }
         }
@@ -73,9 +80,32 @@ final class ScheduleRunner: Sendable {
         return Scheduler.Firing(schedule: schedule, due: firing.due)
     }
 
-    private func fire(_ firing: Scheduler.Firing) async {
-        let before = generations(of: firing.schedule)
-        var outcome = await attempt(firing)
+    /// What a run needs to know about its schedule's action.
+    private struct Plan {
+        /// The topics that the action reads or publishes to, without duplicates.
+        var topics: [String] = []
+        /// The parsed query; nil if the action is no query, or if its SQL is invalid.
+        var statement: SQLStatement?
+    }
+
+    private func plan(for action: Schedule.Action) async -> Plan {
+        switch action {
+        case .publish(let topic, _, _, _): return Plan(topics: [topic.text])
+        case .query(let sql, _):
+            return await withCheckedContinuation { continuation in
+                parsingQueue.async {
+                    // If the SQL is invalid, the broker refuses the query and gives the reason.
+                    let statement = try? SQLStatement(sql)
+                    let topics = Set(statement?.tables.map(\.name) ?? []).sorted()
+                    continuation.resume(returning: Plan(topics: topics, statement: statement))
+                }
+            }
+        }
+    }
+
+    private func fire(_ firing: Scheduler.Firing, _ plan: Plan) async {
+        let before = generations(of: plan.topics, for: firing.schedule)
+        var outcome = await attempt(firing, plan)
         // Retry temporary failures for up to `Scheduler.misfireWindow` after the scheduled time. The message has an id,
         // so retries cannot publish it twice.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isRetried,
@@ -84,7 +114,7 @@ final class ScheduleRunner: Sendable {
             // If this node is stopping, leave the run to the node that takes over the schedule.
             if engine.isStopping.load(ordering: .relaxed) { return }
             do { try await Task.sleep(for: .seconds(1)) } catch { return }
-            outcome = await attempt(firing)
+            outcome = await attempt(firing, plan)
         }
         guard let port = engine.loops.all.first else { return }
         if let refusal = outcome.refusal {
@@ -96,20 +126,23 @@ final class ScheduleRunner: Sendable {
         }
         // If a topic was deleted and recreated while the schedule ran, it is unclear which version of the topic was
         // used. Record its generation as 0 (unknown).
-        outcome.generations = zip(before, generations(of: firing.schedule)).map { $0 == $1 ? $0 : 0 }
+        let after = generations(of: plan.topics, for: firing.schedule)
+        (outcome.topics, outcome.generations) = (plan.topics, zip(before, after).map { $0 == $1 ? $0 : 0 })
         await publishResult(firing, outcome, on: port)
     }
 
-    private func generations(of schedule: Schedule) -> [UInt32] {
-        let names = ScheduleReport.topics(of: schedule.action).map { try? TopicName($0) }
+    private func generations(of topics: [String], for schedule: Schedule) -> [UInt32] {
+        let names = topics.map { try? TopicName($0) }
         return engine.ledger.read { ScheduleReport.generations(of: names, for: schedule, in: $0.registry) }
     }
 
-    private func attempt(_ firing: Scheduler.Firing) async -> Outcome {
+    private func attempt(_ firing: Scheduler.Firing, _ plan: Plan) async -> Outcome {
         guard let port = engine.loops.all.first else { return Outcome(refusal: .draining) }
         switch firing.schedule.action {
         case .query(let sql, let parameters):
-            return await runQuery(sql, parameters, of: firing.schedule, on: port)
+            var query = Query(sql: sql)
+            query.statement = plan.statement
+            return await runQuery(query, parameters, of: firing.schedule, on: port)
         case .publish(let topic, let payload, let event, let key):
             return await publish(
                 Command.Publish(topic: topic, payload: payload, event: event, key: key), firing, on: port)
@@ -120,16 +153,17 @@ final class ScheduleRunner: Sendable {
     private struct Outcome {
         var rows: UInt64 = 0
         var refusal: Refusal?
-        /// The generation of each topic that the schedule used. Deleting and recreating a topic increases its
-        /// generation.
+        /// The topics that the schedule used.
+        var topics: [String] = []
+        /// The generation of each of these topics. Deleting and recreating a topic increases its generation.
         var generations: [UInt32] = []
     }
 
     private func runQuery(
-        _ sql: String, _ parameters: [UInt8], of schedule: Schedule, on port: FrontPort
+        _ query: Query, _ parameters: [UInt8], of schedule: Schedule, on port: FrontPort
     ) async -> Outcome {
         var outcome = Outcome()
-        var query = Query(sql: sql)
+        var query = query
         query.isOfSchedule = true
         do {
             if !parameters.isEmpty { query.parameters = try QueryParameters(try JSONView(parsing: parameters)) }
@@ -218,7 +252,7 @@ final class ScheduleRunner: Sendable {
         }
         writer.key(ScheduleReport.topicsKey)
         writer.beginArray()
-        for name in ScheduleReport.topics(of: firing.schedule.action) { writer.string(name) }
+        for name in outcome.topics { writer.string(name) }
         writer.endArray()
         if let refusal = outcome.refusal {
             writer.key("error")
