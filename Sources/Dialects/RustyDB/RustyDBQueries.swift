@@ -22,9 +22,38 @@ struct RustyDBQueries {
         let isStreaming: Bool
         /// The batch that contains the query, and the query's index in that batch.
         let batch: (number: UInt32, index: Int)?
-        /// The rows received so far, each as JSON.
-        var rows: [[UInt8]] = []
-        var bytes = 0
+        /// The rows received so far.
+        var rows = Rows()
+    }
+
+    /// Rows as JSON, in one buffer. A buffer for each row would take many times the size of a short row.
+    private struct Rows {
+        /// The rows, separated by commas.
+        private(set) var bytes: [UInt8] = []
+        private(set) var count = 0
+
+        init() {}
+
+        init(_ rows: [QueryRow]) {
+            var writer = JSONWriter()
+            for row in rows {
+                writer.beginArray()
+                for value in row.values { writer.value(value) }
+                writer.endArray()
+            }
+            (bytes, count) = (writer.bytes, rows.count)
+        }
+
+        var isEmpty: Bool { count == 0 }
+
+        /// Appends rows, and returns the number of bytes that this adds.
+        mutating func append(_ rows: Rows) -> Int {
+            let before = bytes.count
+            if !isEmpty, !rows.isEmpty { bytes.append(UInt8(ascii: ",")) }
+            bytes += rows.bytes
+            count += rows.count
+            return bytes.count - before
+        }
     }
 
     private struct Batch {
@@ -71,33 +100,30 @@ struct RustyDBQueries {
 
     /// Adds a part of a result.
     mutating func add(_ chunk: QueryChunk, to number: UInt32) -> Outcome {
-        guard var query = queries[number] else { return .wait }
-        let rows = chunk.rows.map(Self.row)
+        // Do not keep a copy of the query here. Appending to its rows would then copy all of them.
+        guard let (id, isStreaming) = queries[number].map({ ($0.id, $0.isStreaming) }) else { return .wait }
+        let rows = Rows(chunk.rows)
         if case .limit(let limit) = chunk.end {
             let outcome = end(number, Self.failure(.queryWrong(limit.sentence)), isError: true)
-            guard query.isStreaming, !rows.isEmpty, case .payloads(let payloads, let id) = outcome else {
+            guard isStreaming, !rows.isEmpty, case .payloads(let payloads, let id) = outcome else {
                 return outcome
             }
             return .payloads([(payload: Self.payload(chunk, rows, hasMore: true), isError: false)] + payloads, id: id)
         }
-        if query.isStreaming {
+        if isStreaming {
             guard chunk.end != nil || !rows.isEmpty else { return .wait }
             if chunk.end != nil { queries[number] = nil }
             let payload = Self.payload(chunk, rows, hasMore: chunk.end == nil)
-            return .payloads([(payload, false)], id: query.id)
+            return .payloads([(payload, false)], id: id)
         }
-        let bytes = rows.reduce(0) { $0 + $1.count }
-        guard bufferedBytes + bytes <= Self.byteLimit else {
+        guard bufferedBytes + rows.bytes.count <= Self.byteLimit else {
             let message =
                 "the result is larger than \(Self.byteLimit >> 20) MiB; set \"streaming\": true"
             return end(number, Self.failure(.queryWrong(message)), isError: true)
         }
-        bufferedBytes += bytes
-        query.bytes += bytes
-        query.rows += rows
-        queries[number] = query
-        guard chunk.end != nil else { return .wait }
-        return end(number, Self.payload(chunk, query.rows, hasMore: false), isError: false)
+        bufferedBytes += queries[number]?.rows.append(rows) ?? 0
+        guard chunk.end != nil, let all = queries[number]?.rows else { return .wait }
+        return end(number, Self.payload(chunk, all, hasMore: false), isError: false)
     }
 
     /// Ends a query that was refused.
@@ -107,7 +133,7 @@ struct RustyDBQueries {
 
     private mutating func end(_ number: UInt32, _ payload: [UInt8], isError: Bool) -> Outcome {
         guard let query = queries.removeValue(forKey: number) else { return .wait }
-        bufferedBytes -= query.bytes
+        bufferedBytes -= query.rows.bytes.count
         guard let (batch, index) = query.batch else { return .payloads([(payload, isError)], id: query.id) }
         batches[batch]?.results[index] = payload
         batches[batch]?.bytes += payload.count
@@ -118,22 +144,14 @@ struct RustyDBQueries {
         return .batch(done.results.compactMap { $0 }, id: done.id)
     }
 
-    private static func row(_ row: QueryRow) -> [UInt8] {
-        var writer = JSONWriter()
-        writer.beginArray()
-        for value in row.values { writer.value(value) }
-        writer.endArray()
-        return writer.bytes
-    }
-
-    private static func payload(_ chunk: QueryChunk, _ rows: [[UInt8]], hasMore: Bool) -> [UInt8] {
-        var writer = JSONWriter(reservingCapacity: rows.reduce(256) { $0 + $1.count + 1 })
+    private static func payload(_ chunk: QueryChunk, _ rows: Rows, hasMore: Bool) -> [UInt8] {
+        var writer = JSONWriter(reservingCapacity: rows.bytes.count + 256)
         writer.beginObject()
         writer.key("status")
         writer.string(chunk.end == .cancelled ? "cancelled" : "success")
         writer.key("rows")
         writer.beginArray()
-        for row in rows { writer.raw(row) }
+        writer.raw(rows.bytes)
         writer.endArray()
         writer.key("columns")
         writer.beginArray()
