@@ -26,6 +26,8 @@ package struct CompactDictionary<Key: Hashable, Value> {
         positions.position(hash: Self.hash(of: key)) { storedKeys[$0] == key }
     }
 
+    @inlinable package func key(at index: Int) -> Key { storedKeys[index] }
+
     @inlinable package subscript(valueAt index: Int) -> Value {
         get { storedValues[index]! }
         _modify { yield &storedValues[index]! }

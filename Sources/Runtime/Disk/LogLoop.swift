@@ -122,7 +122,7 @@ struct LogLoop: ~Copyable {
 
     /// Returns the time at which the thread must wake up even if no command arrives.
     private mutating func nextWakeup(after now: MonotonicTime) -> MonotonicTime {
-        guard !reads.hasReady, !hasPostponedSurveys else { return now }
+        guard !reads.hasReady, !hasPostponedSurveys, indexBudget?.isMeasuring != true else { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }

@@ -41,6 +41,18 @@ struct RetentionTests {
         #expect([beforeMessages, afterMessages, afterRetention] == [nil, .owners(["ann"]), .nobody])
     }
 
+    @Test("measures the index of many topics in several steps")
+    mutating func indexOfManyTopics() throws {
+        var (log, budget) = (try Log.open(storage).log, IndexBudget(limit: 1_000))
+        let names = try (0...IndexBudget.topicsPerStep).map { try TopicName("topic/\($0)") }
+        try log.append(names.map { author.creation($0) })
+        try log.append(names.map { author.message(topic: $0, id: "1") })
+        // The first pass finds the total, and the second one the owners. It starts in the step that ends the first.
+        let steps = (0..<3).map { _ in budget.update(from: log, mayHaveShrunk: false) }
+        #expect(steps == [nil, nil, .owners(["ann"])])
+        #expect(!budget.isMeasuring)
+    }
+
     @Test("limits the bytes of payload")
     mutating func bytes() throws {
         var log = try Log.open(storage).log

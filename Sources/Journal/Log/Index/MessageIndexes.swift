@@ -21,7 +21,10 @@ package struct MessageIndexes: Sequence, Sendable {
     package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
     /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.
-    package var byteCounts: [(topic: TopicName, bytes: Int)] { full.map { ($0.key.name, $0.value.byteCount) } }
+    /// Each element is computed when it is read.
+    package var byteCounts: LazyMapSequence<Range<Int>, (topic: TopicName, bytes: Int)> {
+        (0..<full.count).lazy.map { [full] in (full.key(at: $0).name, full[valueAt: $0].byteCount) }
+    }
 
     package func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
         var (fullOnes, singleOnes) = (full.makeIterator(), singles.makeIterator())
