@@ -1,5 +1,6 @@
 import Broker
 import JSON
+import Model
 
 /// Filters a client's messages until it has authenticated. Only authentication messages and a few harmless ones pass;
 /// all others are refused.
@@ -44,7 +45,7 @@ package struct AuthenticationGate: Sendable {
             let isIdentifier = id.kind == .string || id.kind == .number
             return isIdentifier && id.bytes.count <= LiveMessage.idLimit ? Array(id.bytes) : nil
         }
-        let reference = RequestReference(id: id, method: String(type.prefix(64)))
+        let reference = RequestReference(id: id, method: type.excerpt())
         return Request(reference: reference, command: .refuse(.authenticationRequired))
     }
 }

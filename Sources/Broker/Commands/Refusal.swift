@@ -116,7 +116,7 @@ package enum Refusal: Error, Equatable, Sendable {
         case .invalidMessage(let reason): reason
         case .topicUnknown(let name): "topic \"\(name)\" does not exist: create it first"
         case .topicExists(let name): "topic \"\(name)\" already exists"
-        case .rowUnknown(let name, let key): "table \"\(name)\" has no row \"\(key.prefix(64))\" that you may read"
+        case .rowUnknown(let name, let key): "table \"\(name)\" has no row \"\(key.excerpt())\" that you may read"
         case .notATable(let name): "topic \"\(name)\" is a stream and has no rows: read its history"
         case .notSupported(let reason): reason
         case .cursorTooOld(let name, let partitions):

@@ -81,7 +81,7 @@ package struct Selector: Hashable {
             case .field(let key, let text):
                 // Quote only the start of the key, because the error is repeated for each topic in the command. Cut by
                 // code points, because a single `Character` can be arbitrarily long.
-                var subject: String { "the filter on \"\(String(key.unicodeScalars.prefix(64)))\"" }
+                var subject: String { "the filter on \"\(key.excerpt())\"" }
                 do throws(JSONError) {
                     let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
                     fields.append(Field(key: Array(key.utf8), value: ExpectedJSON(value)))

@@ -47,7 +47,7 @@ struct RowMessage {
         }
         guard !key.isEmpty else { throw .invalidMessage("the row's \"key\" is empty") }
         if isWrapped, let id, id != key {
-            throw .invalidMessage("the row's \"key\" \"\(key.prefix(64))\" must match the message's \"id\"")
+            throw .invalidMessage("the row's \"key\" \"\(key.excerpt())\" must match the message's \"id\"")
         }
         self.key = key
         payload = isWrapped ? view["attributes"].map { Array($0.bytes) } ?? publish.payload : publish.payload

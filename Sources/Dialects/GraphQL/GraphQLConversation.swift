@@ -101,7 +101,7 @@ package final class GraphQLConversation: Dialect {
     private func subscribe(_ id: String, _ payload: JSONView) -> [DialectStep] {
         guard case .acknowledged = stage else { return [.close(code: 4401, reason: "Unauthorized")] }
         guard operations[id] == nil else {
-            return [.close(code: 4409, reason: "Subscriber for \(id.prefix(64)) already exists")]
+            return [.close(code: 4409, reason: "Subscriber for \(id.excerpt()) already exists")]
         }
         let plan: GraphQLPlan
         do throws(GraphQLPlan.Rejection) {

@@ -39,7 +39,7 @@ enum GraphQLMessage {
             self = .subscribe(id: try Self.id(fields[1]), payload: payload)
         case "complete": self = .complete(id: try Self.id(fields[1]))
         default:
-            throw Malformed(message: "Invalid message: unknown type \"\(type.prefix(32))\"")
+            throw Malformed(message: "Invalid message: unknown type \"\(type.excerpt(32))\"")
         }
     }
 

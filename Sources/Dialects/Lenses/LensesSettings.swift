@@ -33,7 +33,7 @@ struct LensesSettings: Equatable {
     private mutating func set(_ assignment: Substring) throws(Refusal) {
         let parts = assignment.split(separator: "=", maxSplits: 1)
         guard parts.count == 2 else {
-            throw .queryWrong("\"SET \(assignment.prefix(64))\" must be SET name = value")
+            throw .queryWrong("\"SET \(assignment.excerpt())\" must be SET name = value")
         }
         let name = Self.trimmed(parts[0]).lowercased()
         let value = Self.trimmed(parts[1]).filter { $0 != "'" && $0 != "\"" }.lowercased()
@@ -47,14 +47,14 @@ struct LensesSettings: Equatable {
         case "show.bad.records": showsBadRecords = try Self.flag(value, name)
         default:
             throw .queryWrong(
-                "\"\(name.prefix(64))\" cannot be set; use max.query.time, max.idle.time, max.size, live.aggs, "
+                "\"\(name.excerpt())\" cannot be set; use max.query.time, max.idle.time, max.size, live.aggs, "
                     + "format.timestamp, show.bad.records or kafka.offset.timeout")
         }
     }
 
     private static func flag(_ text: String, _ name: String) throws(Refusal) -> Bool {
         guard text == "true" || text == "false" else {
-            throw .queryWrong("\"\(name)\" is \"\(text.prefix(64))\"; it must be true or false")
+            throw .queryWrong("\"\(name)\" is \"\(text.excerpt())\"; it must be true or false")
         }
         return text == "true"
     }
@@ -79,7 +79,7 @@ struct LensesSettings: Equatable {
         guard !overflows, product > 0, product <= limit else {
             let words = units.map(\.0).joined(separator: ", ")
             throw .queryWrong(
-                "\"\(name)\" is \"\(text.prefix(64))\"; it must be a number above 0 and at most \(limit), "
+                "\"\(name)\" is \"\(text.excerpt())\"; it must be a number above 0 and at most \(limit), "
                     + "with or without \(words)")
         }
         return product

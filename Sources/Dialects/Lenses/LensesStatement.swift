@@ -1,4 +1,5 @@
 import Broker
+import Model
 
 /// A query, or one of Lenses' statements about topics.
 enum LensesStatement: Equatable {
@@ -16,13 +17,13 @@ enum LensesStatement: Equatable {
         switch words.first?.lowercased() {
         case "show":
             guard words.count == 2, words[1].lowercased() == "tables" else {
-                throw .queryWrong("\"\(text.prefix(64))\" is unknown; use SHOW TABLES")
+                throw .queryWrong("\"\(text.excerpt())\" is unknown; use SHOW TABLES")
             }
             self = .showTables
         case "describe":
             // Allow more than three words, because a quoted name may contain spaces.
             guard words.count >= 3, words[1].lowercased() == "table" else {
-                throw .queryWrong("\"\(text.prefix(64))\" is unknown; use DESCRIBE TABLE and a name")
+                throw .queryWrong("\"\(text.excerpt())\" is unknown; use DESCRIBE TABLE and a name")
             }
             let name: String = words[2...].joined(separator: " ")
             // Check for quotes in the bytes, not in the `Character`s. Comparing `Character`s can be slow, because a

@@ -67,7 +67,7 @@ package enum LiveCommands {
         case "ack": return [try LiveGroups.acknowledgement(attributes)]
         default:
             // The method name can be very long, so quote only its start in the error.
-            throw .invalidMessage("unknown method \"\(message.method.prefix(64))\"; \(LiveMessage.methodsKnown)")
+            throw .invalidMessage("unknown method \"\(message.method.excerpt())\"; \(LiveMessage.methodsKnown)")
         }
     }
 
@@ -126,7 +126,7 @@ package enum LiveCommands {
         if let ack = try attributes.string(fields[7], named: "ack") {
             guard let level = Acknowledgement(rawValue: ack) else {
                 throw .invalidMessage(
-                    "\"ack\" is \"\(ack.prefix(40))\"; it must be none, accepted, stored or replicated")
+                    "\"ack\" is \"\(ack.excerpt(40))\"; it must be none, accepted, stored or replicated")
             }
             publish.acknowledgement = level
         }
@@ -156,12 +156,12 @@ package enum LiveCommands {
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream
         case "table": create.kind = .table
-        case let kind?: throw .invalidMessage("\"kind\" is \"\(kind.prefix(40))\"; it must be stream or table")
+        case let kind?: throw .invalidMessage("\"kind\" is \"\(kind.excerpt(40))\"; it must be stream or table")
         }
         switch try attributes.string("durability") {
         case nil, "disk": create.durability = .disk
         case "memory": create.durability = .memory
-        case let other?: throw .invalidMessage("\"durability\" is \"\(other.prefix(40))\"; it must be disk or memory")
+        case let other?: throw .invalidMessage("\"durability\" is \"\(other.excerpt(40))\"; it must be disk or memory")
         }
         create.retention = try retention(attributes) ?? .unlimited
         create.permission = try permission(attributes)
@@ -200,7 +200,7 @@ package enum LiveCommands {
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(
-                "\"before\" is \"\(id.prefix(40))\"; it must be the \"id\" of a message, such as the first on a page")
+                "\"before\" is \"\(id.excerpt(40))\"; it must be the \"id\" of a message, such as the first on a page")
         }
         return position
     }

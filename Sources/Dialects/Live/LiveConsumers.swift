@@ -44,7 +44,7 @@ enum LiveConsumers {
         let allowed: [DeliveryGuarantee] = [.unacknowledged, .atLeastOnce] + (id.group == nil ? [.exactlyOnce] : [])
         guard let guarantee = allowed.first(where: { name(of: $0) == text }) else {
             throw .invalidMessage(
-                "\"guarantee\" is \"\(text.prefix(40))\"; \(id.group == nil ? "" : "in a group, ")it must be one of "
+                "\"guarantee\" is \"\(text.excerpt(40))\"; \(id.group == nil ? "" : "in a group, ")it must be one of "
                     + allowed.map(name).joined(separator: ", "))
         }
         return .subscribe([ConsumerSubscription(id, guarantee: guarantee)])

@@ -78,7 +78,7 @@ enum LiveCursors {
         for (key, value) in members {
             guard let partition = Partition(key) else {
                 throw .invalidMessage(
-                    "\"\(key.prefix(64))\" in \"since\" is not a partition; \"since\" must be \(sinceWords)")
+                    "\"\(key.excerpt())\" in \"since\" is not a partition; \"since\" must be \(sinceWords)")
             }
             guard let offset = value.unsigned else {
                 throw .invalidMessage("the offset of partition \"\(key)\" must be a whole number, 0 or more")

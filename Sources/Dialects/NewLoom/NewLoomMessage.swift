@@ -60,7 +60,7 @@ struct NewLoomMessage {
                 payload: Self.object([
                     ("message_id", Array(message.bytes)), ("status", Array(status.bytes)), ("chat_id", id),
                 ]))
-        default: throw .invalidMessage("\"type\" is \"\(type.prefix(64))\"; \(Self.types(endpoint))")
+        default: throw .invalidMessage("\"type\" is \"\(type.excerpt())\"; \(Self.types(endpoint))")
         }
     }
 

@@ -85,7 +85,7 @@ package final class RustyDBConversation: Dialect {
             let batch = try RustyDBRequests.batch(message.payload)
             return zip(batch, try queries.register(message.id, batch: batch.count)).map { ask($0, $1, id: nil) }
         default:
-            throw .invalidMessage("unknown type \"\(message.type.prefix(64))\"; \(RustyDBMessage.typesKnown)")
+            throw .invalidMessage("unknown type \"\(message.type.excerpt())\"; \(RustyDBMessage.typesKnown)")
         }
     }
 

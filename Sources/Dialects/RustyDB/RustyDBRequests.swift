@@ -69,7 +69,7 @@ enum RustyDBRequests {
             messageID: try attributes.string("message_id"))
         if let ack = try attributes.string("ack") {
             guard let level = Acknowledgement(rawValue: ack), level != .none else {
-                throw .invalidMessage("\"ack\" is \"\(ack.prefix(40))\"; it must be accepted, stored or replicated")
+                throw .invalidMessage("\"ack\" is \"\(ack.excerpt(40))\"; it must be accepted, stored or replicated")
             }
             publish.acknowledgement = level
         }

@@ -88,7 +88,7 @@ package final class RustyDBWatchConversation: Dialect {
             let message = try RustyDBMessage(text, type: &type, id: &id)
             guard message.type == "ping" else {
                 throw .invalidMessage(
-                    "\"\(message.type.prefix(64))\" is not accepted here; a watch accepts only \"ping\"")
+                    "\"\(message.type.excerpt())\" is not accepted here; a watch accepts only \"ping\"")
             }
             return [.request(request("ping", .ping, id: message.id))]
         } catch {

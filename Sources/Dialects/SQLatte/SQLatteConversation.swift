@@ -80,7 +80,7 @@ package final class SQLatteConversation: Dialect {
         case "unsubscribe": return try subscriptions.remove(try SQLatteRequests.events(message.data))
         case "batch": return try batch(message)
         case "ping": return [.request(Request(reference: RequestReference(id: nil, method: "ping"), command: .ping))]
-        default: throw .invalidMessage("unknown type \"\(message.type.prefix(64))\"; \(SQLatteMessage.typesKnown)")
+        default: throw .invalidMessage("unknown type \"\(message.type.excerpt())\"; \(SQLatteMessage.typesKnown)")
         }
     }
 

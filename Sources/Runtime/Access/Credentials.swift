@@ -78,14 +78,14 @@ package struct Authentication: Sendable {
         if let origin = credentials.origin, !isAllowed, credentials.cookie != nil || anonymous != nil {
             return .failure(
                 .originForbidden(
-                    "pages from \"\(origin.prefix(128))\" need a token in the request itself, or their origin in the "
+                    "pages from \"\(origin.excerpt(128))\" need a token in the request itself, or their origin in the "
                         + "setting \"origins\""))
         }
         guard let anonymous else { return .failure(.authenticationRequired) }
         if let host = credentials.host, !allows(host: host, origin: credentials.origin) {
             return .failure(
                 .originForbidden(
-                    "\"\(host.prefix(128))\" is not a known name of this node: send a token, use its IP address, or "
+                    "\"\(host.excerpt(128))\" is not a known name of this node: send a token, use its IP address, or "
                         + "add the name to the setting \"hosts\""))
         }
         return .success(anonymous)

@@ -83,12 +83,12 @@ extension RESTEndpoint {
 
     func disconnect(_ request: Request, _ context: RoostContext) async throws -> Response {
         let text = context.parameters.get("id") ?? ""
-        try await authorizeDisconnecting(String(text.prefix(64)), request, context)
+        try await authorizeDisconnecting(text.excerpt(), request, context)
         guard let number = ConnectionNumber(text),
             let port = fronts.values.first(where: { $0.index == number.loop }),
             let user = await port.disconnect(number.connection)
         else {
-            let words = "this node has no connection \"\(text.prefix(64))\": it may have ended"
+            let words = "this node has no connection \"\(text.excerpt())\": it may have ended"
             return .json(.notFound, errorEnvelope(code: "CONNECTION_NOT_FOUND", message: words))
         }
         record(AuditedAction(.disconnect, on: text, user.isEmpty ? "" : "of \(user)"), request, context)

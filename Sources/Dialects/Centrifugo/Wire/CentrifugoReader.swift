@@ -172,7 +172,7 @@ struct CentrifugoReader {
     }
 
     private static func wrong(_ name: String, _ expected: String) -> Refusal {
-        .invalidMessage("\"\(String(name.unicodeScalars.prefix(64)))\" must be \(expected)")
+        .invalidMessage("\"\(name.excerpt())\" must be \(expected)")
     }
 
     private static let tooManyFields = Refusal.invalidMessage("a message may have at most \(fieldLimit) fields")

@@ -1,4 +1,5 @@
 import JSON
+import Model
 
 /// Converts values from clients to the schema's input types (GraphQL October 2021 §3.5–3.12, 6.1.2, 6.4.1).
 struct GraphQLCoercion {
@@ -94,7 +95,7 @@ struct GraphQLCoercion {
             var given: [(String, GraphQLValue)] = []
             for (key, member) in members {
                 guard let field = fields.first(where: { $0.name == key }) else {
-                    throw Mismatch(message: "field \"\(key.prefix(64))\" is not defined by type \"\(type.name)\"")
+                    throw Mismatch(message: "field \"\(key.excerpt())\" is not defined by type \"\(type.name)\"")
                 }
                 given.append((key, try value(member, as: field.type, &itemCount)))
             }

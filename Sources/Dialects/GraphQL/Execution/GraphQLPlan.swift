@@ -1,4 +1,5 @@
 import JSON
+import Model
 
 /// A GraphQL request: the body of an HTTP request, or the `payload` of `subscribe`.
 struct GraphQLRequest: Sendable {
@@ -125,7 +126,7 @@ struct GraphQLPlan: Sendable {
         guard let operation = document.operations.first(where: { $0.name?.utf8.elementsEqual(name.utf8) == true })
         else {
             throw GraphQLError(
-                "Unknown operation named \"\(name.prefix(64))\".", code: "GRAPHQL_VALIDATION_FAILED")
+                "Unknown operation named \"\(name.excerpt())\".", code: "GRAPHQL_VALIDATION_FAILED")
         }
         return operation
     }

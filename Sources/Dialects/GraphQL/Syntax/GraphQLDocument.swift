@@ -1,3 +1,5 @@
+import Model
+
 /// The syntax tree of a client's document (GraphQL October 2021 §2.2).
 struct GraphQLDocument: Sendable {
     var operations: [Operation] = []
@@ -142,9 +144,9 @@ indirect enum GraphQLValue: Equatable, Sendable {
         switch self {
         case .null: "null"
         case .bool(let value): "\(value)"
-        case .int(let text), .float(let text): String(text.prefix(64))
-        case .string(let text): "\"\(text.prefix(64))\""
-        case .enumeration(let name): String(name.prefix(64))
+        case .int(let text), .float(let text): text.excerpt()
+        case .string(let text): "\"\(text.excerpt())\""
+        case .enumeration(let name): name.excerpt()
         case .list: "a list"
         case .object: "an object"
         case .variable(let name): "$\(name)"

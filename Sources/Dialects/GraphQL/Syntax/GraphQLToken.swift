@@ -1,3 +1,5 @@
+import Model
+
 /// One lexical token of a document (GraphQL October 2021 §2.1.6).
 struct GraphQLToken: Equatable {
     enum Kind: Equatable {
@@ -18,8 +20,8 @@ struct GraphQLToken: Equatable {
     var summary: String {
         switch kind {
         case .punctuator(let text): "\"\(text)\""
-        case .name(let text): "Name \"\(text.prefix(64))\""
-        case .int(let text), .float(let text): "number \(text.prefix(64))"
+        case .name(let text): "Name \"\(text.excerpt())\""
+        case .int(let text), .float(let text): "number \(text.excerpt())"
         case .string: "a string"
         case .end: "the end of the document"
         }
