@@ -115,6 +115,7 @@ extension ClientConnection {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }
         var rest = outbound.drain()[...]
+        var unencrypted = 0
         outbound.isWritingToChannel = true
         while let first = rest.popFirst() {
             var bytes = first
@@ -124,7 +125,11 @@ extension ClientConnection {
                 bytes.writeImmutableBuffer(next)
                 _ = rest.popFirst()
             }
-            guard rest.isEmpty, outbound.descriptor != nil else {
+            guard outbound.descriptor != nil else {
+                writeToTLS(bytes, context, unencrypted: &unencrypted)
+                continue
+            }
+            guard rest.isEmpty else {
                 context.write(wrapOutboundOut(bytes), promise: nil)
                 continue
             }
@@ -139,6 +144,22 @@ extension ClientConnection {
         }
         outbound.isWritingToChannel = false
         context.flush()
+    }
+
+    /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.
+    ///
+    /// - Parameter unencrypted: the number of bytes that were passed since the last flush.
+    private func writeToTLS(_ bytes: ByteBuffer, _ context: ChannelHandlerContext, unencrypted: inout Int) {
+        var rest = bytes
+        while unencrypted + rest.readableBytes > Outbound.encryptionStep,
+            let step = rest.readSlice(length: Outbound.encryptionStep - unencrypted)
+        {
+            if step.readableBytes > 0 { context.write(wrapOutboundOut(step), promise: nil) }
+            context.flush()
+            unencrypted = 0
+        }
+        unencrypted += rest.readableBytes
+        context.write(wrapOutboundOut(rest), promise: nil)
     }
 
     /// Allows direct sends to the socket again, if no other output is pending.

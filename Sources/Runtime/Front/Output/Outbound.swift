@@ -16,6 +16,10 @@ struct Outbound {
     /// Frames smaller than this many bytes are combined into one write when they go through the NIO channel.
     static let shortWrite = 4_096
 
+    /// TLS encrypts at most this many bytes at once. NIOSSL never shrinks the buffer for the result, so a connection
+    /// would otherwise keep the size of its largest message. With the overhead of TLS, a step fits into 64 KiB.
+    static let encryptionStep = 60 << 10
+
     /// The socket for direct writes; nil for TLS.
     let descriptor: CInt?
     /// The frames written since the last flush.
