@@ -13,10 +13,10 @@ MEBIBYTE = 1 << 20
 _topics = (f"bystanders/{number}" for number in itertools.count(1))
 
 
-def memory(node):
-    """The node's resident memory in bytes."""
+def memory(node, field="VmRSS"):
+    """The node's resident memory in bytes. With the field `VmHWM`, returns the most that it ever had."""
     status = Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(re.search(r"VmRSS:\s+(\d+) kB", status)[1]) * 1_024
+    return int(re.search(rf"{field}:\s+(\d+) kB", status)[1]) * 1_024
 
 
 def cpu_seconds(node, action):

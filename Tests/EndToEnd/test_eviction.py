@@ -2,13 +2,15 @@
 
 import contextlib
 import json
+import socket
+from types import SimpleNamespace
 
 import pytest
 
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import closed
+from crowd import closed, frame, narrow_connection, raw
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -69,3 +71,78 @@ def test_the_node_closes_tls_connections_that_fill_its_memory(tmp_path):
 
     with secure.cluster:
         assert_survives(secure.node, attack)
+
+
+def open_websocket(secure, is_secure, path, *lines):
+    """Returns the socket of a WebSocket with small buffers, and a stream for reading from it."""
+
+    def connect(node):
+        wire = narrow_connection(SimpleNamespace(front=secure.address) if is_secure else node)
+        wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        return secure.context.wrap_socket(wire, server_hostname="127.0.0.1") if is_secure else wire
+
+    return raw(secure.node, path, *lines, dial=connect)
+
+
+def send(wire, **message):
+    wire.sendall(masked(0x81, json.dumps(message).encode()))
+
+
+def tls_subscriber(secure, _):
+    wire, stream = open_websocket(secure, True, "/live")
+    send(wire, id=1, method="subscribe", attributes={"topicName": "large"})
+    while json.loads(frame(stream)[1]).get("id") != 1:
+        pass
+    return wire, stream
+
+
+def graphql_subscriber(secure, number):
+    """Each subscriber has its own name for the field, so it needs its own copy of a message."""
+    wire, stream = open_websocket(secure, False, "/graphql", "Sec-WebSocket-Protocol: graphql-transport-ws")
+    send(wire, type="connection_init")
+    frame(stream)
+    query = f'subscription {{ messages(topic: "large") {{ copy{number}: data }} }}'
+    send(wire, type="subscribe", id="1", payload={"query": query})
+    return wire, stream
+
+
+@contextlib.contextmanager
+def crowded_node(folder, subscriber, count):
+    """Yields a node, and the streams of `count` subscribers of the topic `large`."""
+    (folder / "roost.yaml").write_text(f"limits: {{memory-bytes: {MEMORY}}}\n")
+    secure = Secure(folder, "--config", str(folder / "roost.yaml"))
+    secure.context = secure.authority.context()
+    with secure.cluster, contextlib.ExitStack() as stack:
+        secure.node.call("POST", "/api/v1/topics", {"name": "large"})
+        streams = []
+        for number in range(count):
+            wire, stream = subscriber(secure, number)
+            stack.enter_context(wire)
+            streams.append(stack.enter_context(stream))
+        eventually("all have subscribed", lambda: secure.node.metric("roost_subscriptions") == count)
+        yield secure.node, streams
+
+
+def publish_megabyte(node):
+    # A node that is short of memory may close the publisher's connection too.
+    with contextlib.suppress(OSError, AssertionError), contextlib.closing(Wire(node)) as wire:
+        wire.say("publish", id="large", topicName="large", message="x" * 1_000_000)
+        wire.answer("large")
+
+
+@needs_openssl
+@pytest.mark.parametrize("subscriber", [tls_subscriber, graphql_subscriber])
+def test_the_copies_of_one_message_do_not_exceed_the_limit_by_much(tmp_path, subscriber):
+    with crowded_node(tmp_path, subscriber, 150) as (node, _):
+        for _ in range(6):  # the kernel takes up to 4 MiB for each connection
+            publish_megabyte(node)
+        eventually("the node has closed connections", lambda: closed(node, "memory") > 0)
+        assert memory(node, "VmHWM") < MEMORY + 80 * MEBIBYTE
+
+
+@needs_openssl
+def test_a_large_message_arrives_intact_over_tls(tmp_path):
+    with crowded_node(tmp_path, tls_subscriber, 2) as (node, streams):
+        publish_megabyte(node)
+        for stream in streams:
+            assert json.loads(frame(stream)[1])["data"] == "x" * 1_000_000

@@ -73,6 +73,7 @@ extension FrontSettings {
         upgradeBurst = limits.upgradeBurst
         requestsPerSecond = limits.requestsPerSecond
         requestBurst = limits.requestBurst
+        memoryLimit = limits.memoryBytes
         outboundHighMark = limits.outboundBytes
         outboundLowMark = limits.outboundBytes / 4
         headLimit = limits.headBytes

@@ -24,6 +24,8 @@ package final class FrontLoop {
     let port: FrontPort
     var counters = FrontCounters()
     let encoder: MessageEncoder
+    /// Nil if the node has no memory limit.
+    var outputGuard: OutputGuard?
     var hub = Hub()
     private(set) var sessions = SessionTable()
     /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch. Every
@@ -95,6 +97,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
+        outputGuard = settings.memoryLimit.map { OutputGuard(limit: $0) }
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(

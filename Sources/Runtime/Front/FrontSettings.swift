@@ -40,6 +40,8 @@ package struct FrontSettings: Sendable {
     package var requestsPerSecond: Int?
     /// How many HTTP requests are accepted in a burst. nil means one second's worth of requests. Default nil.
     package var requestBurst: Int?
+    /// The memory limit of the process in bytes: see ``OutputGuard``. Default nil, which means no limit.
+    package var memoryLimit: Int?
     /// High watermark of a connection's output in bytes. Above it, live deliveries stop, and the client later catches
     /// up from the log. Default 256 KiB.
     package var outboundHighMark = 262_144

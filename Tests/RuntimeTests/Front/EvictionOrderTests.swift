@@ -1,3 +1,4 @@
+import Model
 import Runtime
 import Testing
 
@@ -49,6 +50,20 @@ struct EvictionOrderTests {
         var emergency = MemoryEmergency(limit: 3_200)
         let reached = [3_500, 3_700, 3_700, 3_750, 3_850, 3_300, 3_650].map { emergency.isReached(at: $0) }
         #expect(reached == [false, true, false, false, true, false, true])
+    }
+
+    @Test("notices an emergency while it writes, until the memory shrinks or a second has passed")
+    func emergenciesWhileWriting() {
+        var outputGuard = OutputGuard(limit: 3_200)
+        let step = OutputGuard.measuringInterval
+        let writes: [(bytes: Int, second: Int, used: Int)] = [
+            (step, 0, 3_500), (1, 0, 3_700), (step, 0, 3_700), (1, 0, 3_700), (step, 2, 3_700), (step, 2, 3_900),
+            (step, 2, 3_500),
+        ]
+        let answers = writes.map { write in
+            outputGuard.isInEmergency(afterWriting: write.bytes, at: .zero + .seconds(write.second)) { write.used }
+        }
+        #expect(answers == [false, false, true, true, false, true, false])
     }
 
     @Test("closes nothing if its connections are not the cause")

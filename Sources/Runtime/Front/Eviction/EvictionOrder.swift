@@ -18,7 +18,7 @@ package struct ConnectionMemory: Sendable {
 /// a user are closed first.
 package enum EvictionOrder {
     /// A connection with at least this many bytes counts as large.
-    private static let largeBytes = 64 << 10
+    static let largeBytes = 64 << 10
 
     /// Returns the indexes of the connections to close when the node's memory use (`used`) exceeds `limit`. The aim is
     /// to reduce the use to 90% of the limit.
@@ -83,10 +83,13 @@ package struct MemoryEmergency {
 
     package init(limit: Int) { self.limit = limit }
 
+    /// The use of memory above which there can be an emergency, in bytes.
+    var threshold: Int { limit + limit / 8 }
+
     /// Takes a measurement in bytes, and returns whether it is a new emergency.
     package mutating func isReached(at used: Int) -> Bool {
         lowest = min(lowest, used)
-        guard used > limit + limit / 8, used > lowest + limit / 32 else { return false }
+        guard used > threshold, used > lowest + limit / 32 else { return false }
         lowest = used
         return true
     }

@@ -83,6 +83,20 @@ extension FrontLoop {
         return rest
     }
 
+    /// Call this after writing to a client's channel. If the ``OutputGuard`` reports an emergency and much of the
+    /// client's output is unsent, closes the connection. The client is not told why, because its socket is full.
+    func checkMemory(afterWriting byteCount: Int, to client: ClientConnection) {
+        let isInEmergency = outputGuard?.isInEmergency(afterWriting: byteCount, at: settings.clock().monotonic) {
+            Int(clamping: ProcessUsage.memory)
+        }
+        guard isInEmergency == true, let transport = client.transport, case .channel(let context) = transport,
+            transport.bufferedBytes >= EvictionOrder.largeBytes
+        else { return }
+        counters[.evicted] += 1
+        client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
+        closeAtOnce(context.channel)
+    }
+
     /// Frees the replies of an HTTP call, and closes its session. The client gets refusals if it is still connected.
     private func evictCall(_ connection: ConnectionID) {
         guard case .httpCall(let call)? = sessions.owner(of: connection) else { return }

@@ -114,6 +114,7 @@ extension ClientConnection {
     private func writeToChannel() {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }
+        let byteCount = outbound.queuedBytes
         var rest = outbound.drain()[...]
         var unencrypted = 0
         outbound.isWritingToChannel = true
@@ -144,6 +145,7 @@ extension ClientConnection {
         }
         outbound.isWritingToChannel = false
         context.flush()
+        loop.checkMemory(afterWriting: byteCount, to: self)
     }
 
     /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.
