@@ -7,7 +7,7 @@ import pytest
 
 from cluster import Cluster
 from live import live
-from mqtt import DISCONNECT, Client, packet
+from mqtt import DISCONNECT, Client, Will, packet
 from wire import Wire, masked
 
 SUBSCRIBERS, TOPICS = 100, 200
@@ -55,3 +55,18 @@ def test_postponed_mqtt_messages_are_published_before_disconnect(monkeypatch, su
             writer.expect(0x90)
         writer.await_close()
         assert sorted(readers[0].message().topic for _ in names) == sorted(names)
+
+
+def test_an_mqtt_client_that_reconnects_before_its_postponed_disconnect_leaves_no_will(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as cluster, ExitStack() as stack:
+        watcher, *readers = (stack.enter_context(closing(Client(cluster[0]))) for _ in range(SUBSCRIBERS))
+        assert watcher.subscribe("status") == 0
+        for reader in readers:
+            assert reader.subscribe("rooms/#") == 0
+        first = stack.enter_context(closing(Client(cluster[0], "device", will=Will("status"))))
+        first.send(*(first.packets.publish(f"rooms/{number}", b"1") for number in range(TOPICS)), packet(DISCONNECT))
+        readers[0].message()  # the node has read the packets
+        second = stack.enter_context(closing(Client(cluster[0], "device")))
+        second.publish("status", b"back")
+        assert watcher.message().payload == b"back"

@@ -24,6 +24,8 @@ package final class Consumer {
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
+    /// Whether the client has withdrawn its will, so that the will is not published however the consumer is closed.
+    var isWillDiscarded = false
     var subscriptions = ConsumerSubscriptions()
     var reader: ConsumerReader
     var window: DeliveryWindow

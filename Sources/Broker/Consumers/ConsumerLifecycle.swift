@@ -135,8 +135,9 @@ final class ConsumerLifecycle {
     ) {
         if consumer.client != nil { startPendingSubscriptions(consumer, &turn) }
         let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
+        let keepsWill = keepsWill && consumer.isOpen && !consumer.isWillDiscarded
         turn.send(
-            .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill && consumer.isOpen),
+            .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill),
             toDirectoryOf: context.location.origin)
         if let refusal, let client = consumer.client {
             let pending = consumer.saves.requests + consumer.steps.compactMap(\.request)

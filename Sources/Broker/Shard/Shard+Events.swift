@@ -216,6 +216,10 @@ extension Shard {
         return groups.pause(&turn)
     }
 
+    /// Discards the will of a connection's consumer. Call this if a request that closes the consumer without its will
+    /// may have to wait. Otherwise, another connection could take the consumer over first and so publish the will.
+    package func discardWill(of connection: ConnectionID) { consumers[connection]?.isWillDiscarded = true }
+
     /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.
     ///
     /// - Returns: true if the connection has no message left to acknowledge.

@@ -261,7 +261,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     ) {
         guard let connection, stage == .open else { return }
         switch step {
-        case .request(let request): requests.append((connection, request))
+        case .request(let request):
+            // The request may be postponed, and the client may reconnect before it runs.
+            if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
+            requests.append((connection, request))
         case .open(let branch, let form):
             var open = branches ?? ClientBranches()
             let session = loop.open(branch, of: self, connection)

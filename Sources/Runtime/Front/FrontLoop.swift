@@ -685,6 +685,9 @@ package final class FrontLoop {
     /// acknowledge.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
+    /// Discards the will of a connection's consumer, ahead of the connection's postponed requests.
+    func discardWill(of connection: ConnectionID) { shard.discardWill(of: connection) }
+
     /// Number of unanswered requests on a connection.
     func pendingCount(of connection: ConnectionID) -> Int { shard.pendingCount(of: connection) }
 
