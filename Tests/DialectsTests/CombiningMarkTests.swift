@@ -24,4 +24,15 @@ struct CombiningMarkTests {
         }
         #expect(refusal.sentence.utf8.count < 2_000)
     }
+
+    @Test("is not compared with every other event name at /ws")
+    func eventNames() {
+        let bench = GraphQLBench(path: "/ws", subprotocol: nil)
+        _ = bench.open()
+        let marks = String(repeating: "\u{301}\u{316}", count: 62)
+        let names = (100..<200).map { #""a\#(marks)\#($0)""# }.joined(separator: ",")
+        expectNoQuadraticWork {
+            for _ in 0..<200 { _ = bench.send(#"{"type":"subscribe","data":{"events":[\#(names)]}}"#) }
+        }
+    }
 }

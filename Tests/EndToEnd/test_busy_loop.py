@@ -1,13 +1,14 @@
 """Many connections send costly input at once, so the node must postpone most of it."""
 
 import json
+import re
 import socket
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 import mqtt
-from cluster import Cluster
+from cluster import Cluster, eventually
 from crowd import address, connection, parsed, upgrade
 from live import LIMIT, live
 from wire import Wire, masked
@@ -192,3 +193,22 @@ def test_postponed_upgrades_are_refused_in_order(node):
     text = health + b"\r\n" + refused * 200 + health + b"Connection: close\r\n\r\n"
     for answer in answers_to_all_at_once(node, text):
         assert [int(part[:3]) for part in answer.split(b"HTTP/1.1 ")[1:]] == [200] + [426] * 200 + [200]
+
+
+def test_a_cheap_request_overtakes_the_end_of_many_large_sessions(node):
+    rooms = [f"rooms/{number}/+" for number in range(1_000)]
+    with ExitStack() as stack:
+        bystander = stack.enter_context(connection(node))
+        leavers = [stack.enter_context(closing(Wire(node))) for _ in range(SENDERS)]
+        for wire in leavers:
+            wire.say("subscribe", topicName=rooms)
+            wire.say("list-topic", id="done")
+            wire.answer("done")
+        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == SENDERS * len(rooms))
+        with stopped(node):
+            for wire in leavers:
+                wire.close()
+            bystander.sendall(f"GET /metrics HTTP/1.1\r\nHost: {node.front}\r\nConnection: close\r\n\r\n".encode())
+        metrics = stack.enter_context(bystander.makefile()).read()
+        assert int(re.search(r"^roost_subscriptions(?:{.*})? (\d+)", metrics, re.M)[1]) > 0
+        eventually("all sessions have ended", lambda: node.metric("roost_subscriptions") == 0)

@@ -79,6 +79,7 @@ def open_websocket(secure, is_secure, path, *lines):
     def connect(node):
         wire = narrow_connection(SimpleNamespace(front=secure.address) if is_secure else node)
         wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return secure.context.wrap_socket(wire, server_hostname="127.0.0.1") if is_secure else wire
 
     return raw(secure.node, path, *lines, dial=connect)
@@ -98,7 +99,7 @@ def tls_subscriber(secure, _):
 
 def graphql_subscriber(secure, number):
     """Each subscriber has its own name for the field, so it needs its own copy of a message."""
-    wire, stream = open_websocket(secure, False, "/graphql", "Sec-WebSocket-Protocol: graphql-transport-ws")
+    wire, stream = open_websocket(secure, False, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
     send(wire, type="connection_init")
     frame(stream)
     query = f'subscription {{ messages(topic: "large") {{ copy{number}: data }} }}'
