@@ -135,11 +135,12 @@ package enum DialectTable {
 
     /// Whether a path matches a pattern, in which `*` stands for one non-empty segment.
     static func isPath(_ path: String, _ pattern: String) -> Bool {
-        let wanted = pattern.split(separator: "/", omittingEmptySubsequences: false)
-        // Limit the number of splits, because a client can send thousands of segments. One extra segment is enough to
-        // reject the path.
-        let found = path.split(separator: "/", maxSplits: wanted.count, omittingEmptySubsequences: false)
-        return found.count == wanted.count && zip(found, wanted).allSatisfy { $1 == "*" ? !$0.isEmpty : $0 == $1 }
+        let slash = UInt8(ascii: "/")
+        let wanted = pattern.utf8.split(separator: slash, omittingEmptySubsequences: false)
+        // A client can send thousands of segments. One more than the pattern has is enough to reject the path.
+        let found = path.utf8.split(separator: slash, maxSplits: wanted.count, omittingEmptySubsequences: false)
+        guard found.count == wanted.count else { return false }
+        return zip(found, wanted).allSatisfy { $1.elementsEqual("*".utf8) ? !$0.isEmpty : $0.elementsEqual($1) }
     }
 
     /// Returns the value of a query parameter without percent-decoding it, or `nil` if it is missing.

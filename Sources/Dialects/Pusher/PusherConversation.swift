@@ -25,8 +25,9 @@ package final class PusherConversation: Dialect {
 
     /// Returns the key in a path that ends with `/app/KEY`; nil for other paths.
     static func key(in path: String) -> String? {
-        let segments = path.split(separator: "/").suffix(2)
-        return segments.count == 2 && segments.first == "app" ? segments.last.map(String.init) : nil
+        let segments = path.utf8.split(separator: UInt8(ascii: "/")).suffix(2)
+        guard segments.count == 2, segments.first?.elementsEqual("app".utf8) == true else { return nil }
+        return segments.last.map { String(decoding: $0, as: UTF8.self) }
     }
 
     package init(_ context: ConversationContext, path: String, query: String) {
