@@ -16,17 +16,17 @@ package struct ClientInput<Request> {
         package static var broker: Self { Self(rawValue: 1) }
         /// The protocol adapter has asked to stop reading from the client.
         package static var dialect: Self { Self(rawValue: 2) }
-        /// The client answers other clients' requests faster than the node's control plane can forward the replies.
-        /// See ``QueuedReplies``.
+        /// The client sends replies to other clients faster than the node's control plane can forward them. See
+        /// ``QueuedReplies``.
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// A short pause in which the node still reads, but does not decode input or submit requests. It starts when
-        /// the client has sent many ``NoOpMessages``, or when its next request must wait for earlier changes to topics.
+        /// A short pause in which the node reads from the socket but does not process the input. It has two causes: the
+        /// client has sent many ``NoOpMessages``, or its next request must wait for earlier changes to topics.
         package static var rest: Self { Self(rawValue: 16) }
     }
 
-    /// The state of the connection, as far as ``ClientInput`` needs it for its decisions.
+    /// The part of a connection's state that ``ClientInput`` needs.
     package struct Connection: Sendable {
         let stage: ConnectionStage
         let hasSocket: Bool
@@ -39,7 +39,7 @@ package struct ClientInput<Request> {
 
     /// The work of one turn.
     package enum Step: Equatable {
-        /// Submit the result of ``removeNextRequests(isBatched:)``.
+        /// Call ``removeNextRequests(isBatched:)``, and submit the requests that it returns.
         case submitRequests
         /// Decode the start of these bytes, and then call ``markDecoded(_:)``.
         case decode(ByteBuffer)
@@ -47,15 +47,17 @@ package struct ClientInput<Request> {
 
     /// The maximum number of postponed requests that are submitted in one turn.
     package static var requestsPerTurn: Int { 256 }
-    /// The approximate memory of a postponed request without its content, in bytes.
+    /// The approximate memory overhead of one postponed request, in bytes.
     private static var requestBytes: Int { MemoryLayout<Request>.stride + 120 }
 
     /// Received bytes that are not decoded yet; nil if there are none. The buffer normally holds at most two socket
     /// reads. After the client has closed the socket, it can hold everything that the kernel had buffered.
     private var bytes: ByteBuffer?
-    /// Requests that wait until the loop has served its other clients. Requests are postponed after an expensive one: a
-    /// change to topics that have many subscriptions, or a publish whose messages are not delivered yet. The queue
-    /// stays short, because decoding stops until it is empty.
+    /// Requests that are postponed so that the event loop can serve other clients first. This happens after an
+    /// expensive request, such as a change to topics with many subscriptions. It also happens when published messages
+    /// still await delivery.
+    ///
+    /// The queue stays short, because no more input is decoded until it is empty.
     private var requests = Deque<Request>()
     /// The action that closes the connection once the postponed requests have run. It is set if the client's input ends
     /// while requests are still postponed.
@@ -65,8 +67,8 @@ package struct ClientInput<Request> {
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
     private var pauses: Pauses = []
-    /// Whether the connection is decoding the bytes of a socket read. The undecoded part of that read is not in
-    /// `bytes`, but still counts as pending work.
+    /// Whether the connection is in the middle of decoding freshly read input. The rest of that input counts as pending
+    /// work, although it is not stored in `bytes`.
     private var isInRead = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
@@ -102,8 +104,8 @@ package struct ClientInput<Request> {
         guard connection.stage != .closed, !hasPostponedRequests, !isPaused(for: .rest) else { return false }
         // A closing connection ignores the other pauses, because it must decode input to find the client's close frame.
         guard connection.stage == .open else { return true }
-        // Once the socket has closed, ignore the pauses that wait for the client to read or acknowledge something. They
-        // would never end.
+        // A client whose socket has closed can no longer read or acknowledge anything. Ignore the pauses that wait for
+        // that, because they would never end.
         return pauses.isDisjoint(
             with: connection.hasSocket ? [.controlPlane, .dialect, .unreadReplies] : .controlPlane)
     }
@@ -142,7 +144,7 @@ package struct ClientInput<Request> {
     /// Stores the action that closes the connection, so that it can run after the postponed requests.
     package mutating func postpone(close action: @escaping () -> Void) { close = action }
 
-    /// Puts requests that the broker has not executed back at the front of the queue.
+    /// Returns unexecuted requests to the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 
     /// Records the size of the client messages that contained the postponed requests. Does nothing if no requests are
@@ -151,9 +153,9 @@ package struct ClientInput<Request> {
         if hasPostponedRequests { contentBytes = count }
     }
 
-    /// Removes the requests of one turn. Call ``requestsSubmitted()`` after submitting them.
+    /// Removes and returns the next batch of requests. Call ``requestsSubmitted()`` after submitting them.
     ///
-    /// - Parameter isBatched: whether a request may share a turn with others.
+    /// - Parameter isBatched: whether a request may be in a batch with others.
     package mutating func removeNextRequests(isBatched: (Request) -> Bool = { _ in true }) -> [Request] {
         let count = requests.prefix(Self.requestsPerTurn).prefix(while: isBatched).count
         let next = Array(requests.prefix(max(1, count)))
@@ -161,8 +163,10 @@ package struct ClientInput<Request> {
         return next
     }
 
-    /// Frees the queue's memory if no requests are left. In that case, also returns the postponed action that closes
-    /// the connection, if there is one. The caller must run the action.
+    /// Cleans up after a batch of requests. If the queue is now empty, frees its memory.
+    ///
+    /// - Returns: the postponed action that closes the connection, which the caller must run. The result is nil if
+    ///   requests remain or there is no such action.
     package mutating func requestsSubmitted() -> (() -> Void)? {
         guard requests.isEmpty else { return nil }
         (requests, contentBytes) = ([], 0)
@@ -181,9 +185,10 @@ package struct ClientInput<Request> {
         hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
     }
 
-    /// Asks for a turn if postponed work can continue, or if the session must end.
+    /// Checks whether the connection should join the queue of the ``InputScheduler``, and if so marks it as scheduled.
+    /// It should join if it can continue postponed work, or must end its session.
     ///
-    /// - Returns: the number of waiting bytes; nil if the connection needs no turn or already has one.
+    /// - Returns: the number of bytes that wait to be processed, or nil if the connection should not join.
     package mutating func requestTurn(on connection: Connection) -> Int? {
         guard !isScheduled, connection.stage != .closed else { return nil }
         if hasPostponedRequests {

@@ -7,25 +7,25 @@ import Model
 struct DeliveryTurn {
     /// The maximum number of records that are taken from the mailbox together: 512. Such a group is called a slice.
     static let slice = 512
-    /// The loop checks the clock whenever it has served this many receivers: 256.
+    /// The loop checks the clock after delivering to this many receivers: 256.
     static let receiversPerStep = 256
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
-    /// How long the loop pauses between two turns so that it can poll its sockets: 50 µs.
+    /// How long the loop stops delivering messages so that it can poll its sockets: 50 µs.
     static let pause: Duration = .microseconds(50)
 
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records (a slice). If more than `pause` has passed since the previous
-    /// slice, a new turn begins, with the full `length` available.
+    /// Call this before delivering a group of records. The time limit (`length`) starts again if the previous group
+    /// ended more than `pause` ago.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }
 
-    /// Call this after delivering a group of records (a slice).
+    /// Call this after delivering a group of records.
     ///
-    /// - Returns: whether the time limit (`length`) is reached, so that the loop must check its sockets.
+    /// - Returns: true if the time limit (`length`) is reached. The loop must then check its sockets.
     mutating func end(at now: MonotonicTime) -> Bool {
         ended = now
         guard now > began + Self.length else { return false }

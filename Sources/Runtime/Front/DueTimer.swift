@@ -1,7 +1,6 @@
 import NIOCore
 
-/// A timer that few connections need. It is a separate object, so connections without a timer store only a nil
-/// reference.
+/// A connection's timer. Few connections need one, so it is a separate object: the others store only a nil reference.
 final class DueTimer {
     private let scheduled: Scheduled<Void>
 

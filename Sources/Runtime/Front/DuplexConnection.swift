@@ -15,7 +15,8 @@ import WebSocket
 class DuplexConnection: ClientConnection, ScheduledInput {
     private typealias Input = ClientInput<Postponed>
 
-    /// A postponed request, or a step that must not overtake the requests before it.
+    /// Work in the queue of postponed requests: a request, or a protocol adapter step that must run after the earlier
+    /// requests.
     private enum Postponed {
         case request((connection: ConnectionID, request: Request))
         case step(DialectStep)
@@ -42,7 +43,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var loginToken: String?
     /// How long the connection pauses when the client has sent many ``NoOpMessages``.
     private static let restTime = TimeAmount.milliseconds(2)
-    /// The time that the connection's turns in the ``InputScheduler`` have taken.
+    /// How much time the ``InputScheduler`` has recently spent on this connection.
     var usage = RecentUsage()
 
     override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
@@ -68,8 +69,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard stage != .closed else { return }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // Earlier input is still waiting, so stop reading. Reading is not stopped when input is first postponed,
-            // because stopping and resuming cost system calls.
+            // Stop reading, because earlier input is still waiting. Stopping and resuming cost system calls, so the
+            // node does this only when a second read has to wait.
             return setReading(false)
         }
         var rest = bytes
@@ -112,8 +113,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ends the session within the loop's time limit for input. The limit applies because ending a session removes all
-    /// its subscriptions, which can be slow when many sockets close at once.
+    /// Ends the session now if the event loop has time left for processing input, and returns whether it did. Ending a
+    /// session removes all its subscriptions, which can be slow when many sockets close at once.
     override func disconnectIfLoopHasTime() -> Bool {
         guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
         let result = loop.input.runImmediately {
@@ -152,8 +153,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         requests = []
     }
 
-    /// Submits the last requests of a decoding step. Also charges the rate limit for client messages that gave the
-    /// broker no work (`noOps`).
+    /// Submits the requests that remain at the end of a decoding step. Client messages that produced no work for the
+    /// broker (`noOps`) are counted against the rate limit too.
     ///
     /// - Parameter size: the total size of the messages in this step, in bytes.
     func submit(
@@ -167,7 +168,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits the postponed requests and then `requests`, even if the loop must deliver all waiting records for that.
+    /// Submits the postponed requests and then `requests`, all immediately. This can force the event loop to deliver
+    /// its whole backlog of records first.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -213,7 +215,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
                 self.arrival = arrival
                 input.requeue(remaining.map(Postponed.request))
-                // If the loop is behind, each attempt delivers some of its backlog, so there is no need to rest.
+                // If no request could run, pause before retrying. The pause is not needed while the loop has a delivery
+                // backlog, because each retry reduces that backlog.
                 if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
@@ -238,13 +241,13 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Steps of the dialect
 
-    /// Performs the steps that answer a client's messages.
+    /// Performs the steps that the protocol adapter returned for a client's messages.
     func perform(_ steps: [DialectStep], _ requests: inout [(connection: ConnectionID, request: Request)]) {
         for step in steps {
             switch step {
             case .close(1000, _): break
             case .send, .sendBinary, .end, .close:
-                // These steps must not overtake the client's earlier requests, so they wait with them.
+                // To keep the order, queue this step if any of the client's earlier requests are postponed.
                 submit(&requests, mayPostpone: true)
                 guard input.hasPostponedRequests else { break }
                 input.postpone(requests: [.step(step)])
@@ -305,9 +308,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// A request that does nothing but use up one unit of the main session's rate limit. It is submitted once for each
-    /// request on one of the connection's additional sessions (``BranchID``), so that the main session's limit covers
-    /// the whole connection.
+    /// A request whose only effect is to count against the rate limit. A connection can have additional sessions
+    /// (``BranchID``). For each of their requests, the main session submits this one, so its limit covers the whole
+    /// connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -330,7 +333,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if let text = translator.encode(notice) { write(frame(.text, text)) }
     }
 
-    /// Sends a notice of an additional session (``BranchID``) to the client, unless that session has ended.
+    /// Sends the client a notice for one of its additional sessions (``BranchID``). Does nothing if that session has
+    /// ended.
     func notify(_ notice: Notice, on branch: BranchID) {
         guard let form = form(of: branch) else { return }
         guard case .event(let item) = notice else { return performUnrequested(dialect.steps(for: notice, on: branch)) }
@@ -341,15 +345,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// Writes a large event. All clients on this loop that receive the event in the same encoding share its encoded
-    /// body.
+    /// Writes a large event. Its body is encoded once per encoding, and shared by the clients on this event loop.
     func write(_ parts: EventParts) {
         let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
         write(buffers: frame(parts, around: body))
     }
 
-    /// Performs protocol adapter steps that do not answer a message from the client. The output of these steps does not
-    /// count towards `unreadReplyLimit`.
+    /// Performs steps that the protocol adapter produced without a request from the client. Their output does not count
+    /// towards `unreadReplyLimit`.
     private func performUnrequested(_ steps: [DialectStep]) {
         var requests: [(connection: ConnectionID, request: Request)] = []
         for step in steps {
@@ -374,7 +377,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // Allow postponing, because one reply can release many requests: MQTT packets may have queued up behind it.
+            // Allow postponing, because there can be many requests: MQTT packets may have been waiting for this reply.
             submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }

@@ -20,13 +20,12 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the local sequence number of the last durable record. Also asks for the loop to be woken the next time
-    /// this number increases.
+    /// Returns the local sequence number of the last durable record, and requests a wakeup for when it next increases.
     ///
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
-    /// wakeup request.
+    /// request.
     ///
-    /// - Parameter begun: called if the loop starts waiting with this call, but not if it was already waiting.
+    /// - Parameter begun: called if no wakeup was requested before this call.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

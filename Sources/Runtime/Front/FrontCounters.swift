@@ -7,12 +7,12 @@ package struct FrontCounters: Equatable, Sendable {
         case upgraded
         /// Connections that became event streams over HTTP.
         case streams
-        /// Connections that were closed without an error response, because a connection limit was exceeded by more than
-        /// ``FrontSettings/connectionMargin``.
+        /// Connections that were closed without a response. This happens when a connection limit is exceeded by more
+        /// than ``FrontSettings/connectionMargin``.
         case turnedAway
-        /// Request heads that were too large or had too many lines.
+        /// HTTP requests whose header section was too large or had too many lines.
         case largeHeads
-        /// Connections that sent no complete request head within the timeout.
+        /// Connections that did not finish sending their HTTP request headers in time.
         case silent
         /// Messages from clients.
         case messagesReceived
@@ -22,7 +22,7 @@ package struct FrontCounters: Equatable, Sendable {
         case framesSent
         /// Bytes sent to clients, counted before compression (``WireBytes``).
         case bytesSent
-        /// How many times a message was encoded. If several receivers share the encoded bytes, that counts as one time.
+        /// How many times a message was encoded. A result that several receivers share counts once.
         case encodings
         /// Connections closed because the client violated the protocol.
         case violations
@@ -50,19 +50,19 @@ package struct FrontCounters: Equatable, Sendable {
         case webhooksDropped
         /// Webhook requests that failed.
         case webhookFailures
-        /// Messages that this loop could not deliver to a consumer group member because the loop's ``GroupInbox`` was
-        /// full. The loop returned them to the group.
+        /// Messages that were returned to their consumer group undelivered, because this loop's ``GroupInbox`` was
+        /// full.
         case groupMessagesDeclined
-        /// Answers from consumer group members, such as acks, that this loop dropped because its ``GroupInbox`` was
+        /// Acks and other answers from consumer group members that were dropped because this loop's ``GroupInbox`` was
         /// full.
         case groupAnswersDropped
-        /// The connections and the subscriptions that exist at present. The loop does not update these two values.
-        /// ``FrontPort/figures()`` fills them in.
+        /// The current numbers of connections and subscriptions. Unlike the other counters, these are set only when
+        /// ``FrontPort/figures()`` takes a snapshot.
         case openConnections, activeSubscriptions
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }
-    /// Refused upgrades and streams.
+    /// The number of refused WebSocket upgrades and event streams, by reason.
     package var refused = Tally<UpgradeRefusalReason>()
 
     package init() {}

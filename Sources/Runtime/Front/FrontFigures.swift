@@ -1,6 +1,6 @@
 import Broker
 
-/// Counters and current sizes of one loop or several.
+/// The counters and gauges of one or more event loops.
 package struct FrontFigures: Sendable, Equatable {
     package var counters = FrontCounters()
     package var shard = ShardCounters()

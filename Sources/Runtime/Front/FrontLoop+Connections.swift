@@ -52,8 +52,8 @@ package struct ConnectionSearch: Sendable {
         case queue, rate, subscriptions
     }
 
-    /// One request examines at most this many entries of a loop's connection table. This limits how long the loop is
-    /// blocked.
+    /// The maximum number of connection table entries that one request scans on an event loop. This limits how long the
+    /// loop is blocked.
     static let scanLimit = 10_000
 }
 
@@ -141,8 +141,7 @@ extension FrontLoop {
     }
 }
 
-/// Measures how many messages per second a client sends. The rate is averaged over the current and the previous
-/// interval between pings.
+/// Measures how many messages per second a client sends, averaged over the current and the previous ping interval.
 package struct MessageRate {
     package var count: UInt64 = 0
     private var marks: (earlier: Mark, later: Mark)
@@ -157,8 +156,8 @@ package struct MessageRate {
     /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// The client's rate in messages per second. A measuring time of less than one second counts as one second.
-    /// Otherwise, a single message from a newly connected client could give a rate of thousands per second.
+    /// The client's rate in messages per second. The count is divided by at least one second. Otherwise, a new client's
+    /// first message could show as thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

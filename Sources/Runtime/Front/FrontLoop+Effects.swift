@@ -4,7 +4,7 @@ import Model
 import NIOCore
 
 extension FrontLoop {
-    /// Performs an effect: an action that this loop's part of the broker (the shard) has requested.
+    /// Performs an action (an effect) that the broker has requested.
     func execute(_ effect: ShardEffect) {
         switch effect {
         case .reply(let connection, let reference, let reply): self.reply(connection, reference, reply)
@@ -118,8 +118,8 @@ extension FrontLoop {
         }
     }
 
-    /// Schedules the end of an HTTP call's session. The session cannot end at once, because actions that the broker has
-    /// already queued may still refer to it.
+    /// Closes an HTTP call's session in a later task. The broker may have queued actions that still refer to the
+    /// session.
     private func closeLater(_ connection: ConnectionID) {
         port.run { $0.closed(connection) }
     }

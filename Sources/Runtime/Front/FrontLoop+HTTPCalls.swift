@@ -28,7 +28,7 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // Mark the session as congested. The broker then sends each further reply only when the caller asks for it.
+        // Mark the session as congested, so that the broker holds back each further reply until the caller asks for it.
         congested(connection)
         submit(call.requests, of: connection)
         return connection
@@ -41,9 +41,10 @@ extension FrontLoop {
         congested(connection)
     }
 
-    /// Submits the requests of an HTTP call or an event stream, within the loop's time limit for input.
+    /// Submits the requests of an HTTP call or an event stream. Postpones them if the event loop has no time left for
+    /// input.
     ///
-    /// - Returns: the requests that must wait, if there are any. They run later without further calls.
+    /// - Returns: the postponed requests, or nil if there are none. They run later automatically.
     @discardableResult
     func submit(_ requests: [Request], of connection: ConnectionID) -> PostponedRequests? {
         let requests = requests.map { (connection: connection, request: $0) }
@@ -56,8 +57,8 @@ extension FrontLoop {
     }
 }
 
-/// The waiting requests of an HTTP call or an event stream. They take turns with the input of other connections in the
-/// ``InputScheduler``. Confined to its loop.
+/// The postponed requests of an HTTP call or an event stream. They wait in the ``InputScheduler``, like the input of
+/// other connections. Confined to one event loop.
 final class PostponedRequests: ScheduledInput {
     var usage = RecentUsage()
     private let connection: ConnectionID
@@ -77,7 +78,7 @@ final class PostponedRequests: ScheduledInput {
         loop.input.enqueue(self, waitingBytes: 0)
     }
 
-    /// Queues a request behind the waiting ones. Returns false, and does nothing, if no request is waiting any more.
+    /// Adds a request to the end of the queue. If the queue has already emptied, does nothing and returns false.
     func append(_ request: Request) -> Bool {
         guard !requests.isEmpty else { return false }
         requests.append((connection, request))

@@ -9,8 +9,8 @@ import NIOCore
 /// the lists of live subscribers (the ``Hub``). Confined to the loop, so it needs no locks.
 ///
 /// The loop passes requests, records and answers to the shard. The shard returns *effects*, which describe the I/O to
-/// do, and the loop performs them in order. Performing an effect can close a connection or make it congested. The loop
-/// reports this to the shard, which may return new effects. The new effects go to the end of the queue.
+/// do, and the loop performs them in order. If an effect closes a connection or makes it congested, the loop tells the
+/// shard. Any new effects that result go to the end of the queue.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -28,9 +28,10 @@ package final class FrontLoop {
     var outputGuard: OutputGuard?
     var hub = Hub()
     private(set) var sessions = SessionTable()
-    /// The batches of frames that are waiting to be sent. The connections on one subscriber list share one batch. Every
-    /// delivery accesses this property, so Swift's exclusivity checks are off to save time. That is safe because
-    /// accesses never overlap.
+    /// The batches of frames that are waiting to be sent. All connections on a subscriber list share one batch.
+    ///
+    /// Swift's exclusivity checks are off because every delivery accesses this property. That is safe: accesses never
+    /// overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
     var flushQueue = FlushQueue()
     let directSender: DirectSender
@@ -60,8 +61,8 @@ package final class FrontLoop {
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
-    /// Pages of messages that were read from the log and must still be passed to the broker. The queue stays short,
-    /// because each session has only a few reads in progress.
+    /// Pages of messages from the log that are waiting to be passed to the broker. The queue stays short, because each
+    /// session has only a few reads in progress.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
@@ -170,7 +171,7 @@ package final class FrontLoop {
 
     /// Closes a session.
     ///
-    /// - Parameter reason: why the session ended, as text for operators; nil unless this is a client's main session.
+    /// - Parameter reason: why the session ended, as text for operators. Pass it only for a client's main session.
     func closed(_ connection: ConnectionID, because reason: String? = nil) {
         guard sessions.owner(of: connection) != nil else { return }
         let end = reason.map { SessionEnd(at: settings.clock().wall, because: $0) }
@@ -181,17 +182,18 @@ package final class FrontLoop {
         for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
 
-    /// Queues a job that runs outside the loop, such as a read of the log (see ``ServiceQueues``). A job that belongs
-    /// to no session starts at once. If the job's session has closed, the job is dropped.
+    /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). The job is
+    /// dropped if its session has closed. A job without a session skips the queue.
     func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
         jobs.add(id, as: kind, of: connection, start: start)
     }
 
-    /// Submits requests that cannot be postponed. The loop may have to deliver all waiting records first.
+    /// Submits requests immediately, without postponing any. This can force the event loop to deliver its whole backlog
+    /// of records first.
     ///
-    /// - Parameter arrival: as for ``submit(_:arrival:postponing:)``.
+    /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
@@ -203,15 +205,17 @@ package final class FrontLoop {
     /// Whether records are waiting for delivery on this loop.
     var isBehind: Bool { shard.isBehind }
 
-    /// How long a request waits before it is submitted again, if a loop is busy with earlier changes to topics.
+    /// The delay before retrying a request that was postponed because an event loop is still applying earlier changes
+    /// to topics.
     static let topicChangeRetry = TimeAmount.milliseconds(2)
 
-    /// Submits requests, but stops at one that must wait until this loop has delivered earlier records. Also stops at a
-    /// request that changes a topic while any loop is busy with earlier changes.
+    /// Submits requests in order, and stops at the first one that must wait. A request waits in two cases:
+    /// - This event loop must first deliver earlier records.
+    /// - The request changes a topic, and some loop is still applying earlier changes.
     ///
     /// - Parameters:
-    ///   - arrival: for requests that were postponed, the value that `postpone` has received. It keeps them from
-    ///     waiting for records that are newer than they are.
+    ///   - arrival: when retrying postponed requests, pass the value that `postpone` received. The requests then do not
+    ///     wait for records that arrived after them.
     ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
@@ -221,16 +225,16 @@ package final class FrontLoop {
         let isDeliveryUnderway = isBehind && isDeliveryDue
         let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
-        // A client that waits for the backlog spends its own turn on delivering it. Other clients get their replies at
-        // once.
+        // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
+        // now. A client whose requests wait for the backlog thus helps to clear it, using its own time slice.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
     }
 
-    /// Passes the messages in the mailbox to the broker, because a request must see all messages that this node has
-    /// received.
+    /// If the event loop is polling its mailbox, passes the waiting messages to the broker now. A request must see all
+    /// messages that this node has received.
     ///
-    /// The caller must submit its requests before it performs the resulting effects. An effect can send a reply that
-    /// triggers further requests, and those would overtake the caller's.
+    /// This method only queues the resulting effects. Submit your requests before performing them: an effect can
+    /// trigger new requests, which would overtake yours.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
@@ -246,7 +250,7 @@ package final class FrontLoop {
         if !shard.hasReceivers, polling.noteWakeup(at: settings.clock().monotonic) { startPolling() }
     }
 
-    /// Replaces the wakeups for new messages with a timer. See ``MailboxPolling``.
+    /// Switches to checking the mailbox on a timer, instead of being woken for new messages. See ``MailboxPolling``.
     private func startPolling() {
         guard !isDeliveryDue, !isStopping else { return }
         ledger.suspendWakeups()
@@ -265,8 +269,8 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // If an effect has caused this call, new effects only queue up, so the clock would not show their cost. Leave
-        // the backlog to a later call.
+        // This call is nested inside an effect, so new effects would be queued, not performed. The time limit would
+        // then miss their cost. If there is a backlog, leave it to a later call.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -305,8 +309,8 @@ package final class FrontLoop {
         deliver()
     }
 
-    /// Runs `input` once the shard has delivered the records up to the local sequence number `sequence`, and after the
-    /// inputs that are waiting already. See ``WaitingInputs``.
+    /// Runs `input` once the broker has delivered all records up to the local sequence number `sequence`. Inputs run in
+    /// the order in which they were passed. See ``WaitingInputs``.
     @inline(__always)
     private func afterDelivering(through sequence: UInt64, _ input: @escaping () -> Void) {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
@@ -319,7 +323,8 @@ package final class FrontLoop {
         if !isDeliveryDue { deliver() }
     }
 
-    /// Runs `input` once the shard has applied all changes to topics that the node has now.
+    /// Runs `input` once this loop's part of the broker has applied every topic change that the node has received so
+    /// far.
     @inline(__always)
     private func afterTopicChanges(_ input: @escaping () -> Void) {
         afterDelivering(through: ledger.lastTopicChange, input)
@@ -361,9 +366,8 @@ package final class FrontLoop {
         }
     }
 
-    /// Takes the pages that were read from the log and passes them to the broker. Pauses at the time limit
-    /// (``DeliveryTurn``), so that the loop can check its sockets. The limit is needed because many pages can arrive at
-    /// once, and filtering a page can take a long time.
+    /// Passes the queued pages of log messages to the broker. Many pages can arrive at once, and filtering them can be
+    /// slow. So this method pauses at the time limit (``DeliveryTurn``) to let the loop check its sockets.
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
@@ -571,7 +575,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The array `effects` is reused only if its capacity is at most this value. A larger array is released.
+    /// The maximum capacity at which the `effects` array is reused. A larger array is freed.
     private static let keptEffects = 256
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
@@ -600,19 +604,19 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // Messages now have receivers on this loop, so stop polling. Wake the loop to empty its mailbox: new
-            // messages cause wakeups again only after the mailbox has been emptied.
+            // This loop now has subscribers, so go back from polling to wakeups. Wakeups resume only after the mailbox
+            // has been emptied, so trigger one now to empty it.
             polling.stop()
             port.wake()
         }
-        // Any input can leave records undelivered.
+        // Any call to the broker can leave records undelivered, so check whether a delivery must be scheduled.
         if !isDelivering, isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: true) }
         if !flushQueue.isScheduled { endTurn() }
         scheduleWakeUp()
     }
 
-    /// Lets the broker run the work that it postponed so that deliveries could go first. Call it after all client
-    /// output has been written to the sockets.
+    /// Lets the broker do the work that it deferred to give deliveries priority. Call it after all client output has
+    /// been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -635,9 +639,9 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due. Run it after a pause, so that the loop polls its sockets first. An ordinary timer
-        // would fire before the poll. Setting `wakeUp.at` to zero prevents such a timer, because `scheduleWakeUp`
-        // starts one only for a time before `wakeUp.at`.
+        // More work is already due, but the loop must poll its sockets first. An ordinary timer would fire before the
+        // poll, so use `pause` instead. Setting `wakeUp.at` to zero keeps `scheduleWakeUp` from starting a timer in the
+        // meantime.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -668,7 +672,7 @@ package final class FrontLoop {
 
     // MARK: Shutdown
 
-    /// Accepts clients again and resumes the queue groups, after the node has drained itself. See ``LoopDrain``.
+    /// Ends the node's drain: accepts clients again and resumes the queue groups. See ``LoopDrain``.
     func reopen() {
         drain.endNodeDrain()
         shard.resumeGroups(at: settings.clock(), into: &effects)

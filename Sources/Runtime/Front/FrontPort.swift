@@ -11,7 +11,8 @@ package struct FrontPort: Sendable {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// The local sequence number up to which this node's records are durable on a majority of the replicas.
+    /// The highest local sequence number that is safely replicated: a majority of the replicas have synced this node's
+    /// records up to it.
     let replicas = DurabilityGauge()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
@@ -58,8 +59,8 @@ package struct FrontPort: Sendable {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Tells the loop that a majority of the replicas have synced this node's records up to the local sequence number
-    /// `sequence`. This covers only records that were published on this node.
+    /// Tells the loop that the records published on this node are durable on a majority of the replicas, up to the
+    /// local sequence number `sequence`.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -87,9 +88,9 @@ package struct FrontPort: Sendable {
     ///
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
-    ///   - earlierBytes: the size of the replies that the HTTP request still holds from earlier calls.
-    ///   - isClientGone: returns true after the client has disconnected. The remaining commands are then refused,
-    ///     provided that all of them are reads.
+    ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
+    ///   - isClientGone: returns true after the client has disconnected. If only reads remain at that point, they are
+    ///     refused.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
@@ -150,7 +151,8 @@ package struct FrontPort: Sendable {
     /// The loop's connections and HTTP calls, each with its estimated memory.
     func evictionCandidates() async -> [EvictionCandidate] { await ask { $0.evictionCandidates() } ?? [] }
 
-    /// Ends connections and HTTP calls of this loop to free memory. The loop serves its other clients in between.
+    /// Closes connections and HTTP calls to free memory. It works in batches, so that the loop can keep serving its
+    /// other clients.
     func evict(_ targets: [EvictionTarget]) async {
         var rest = targets[...]
         while !rest.isEmpty { rest = await ask { [rest] loop in loop.evict(rest) } ?? [] }
@@ -164,7 +166,7 @@ package struct FrontPort: Sendable {
     /// The roles that are in effect, by name.
     func roles() async -> [String: [Grant]] { await ask { $0.roles } ?? [:] }
 
-    /// Counters and current sizes of the loop.
+    /// Returns the loop's counters and gauges.
     package func figures() async -> FrontFigures {
         await ask { loop in
             var counters = loop.counters

@@ -7,38 +7,38 @@ import WebSocket
 package struct FrontSettings: Sendable {
     /// Maximum size of a client's message in bytes. Larger ones close the connection with 1009. Default 1 MiB.
     package var messageLimit = 1 << 20
-    /// The extra bytes that a request or an HTTP body may have on top of `messageLimit`. They leave room for the fields
+    /// The extra bytes allowed on top of `messageLimit` in a request or an HTTP body. They leave room for the fields
     /// around the message.
     package static let envelopeLimit = 65_536
     /// Whether to accept permessage-deflate if a client offers it. Default true.
     package var compresses = true
-    /// The minimum size in bytes at which messages to clients are compressed. Compressing smaller messages saves little
-    /// and costs the receivers time. Default 256.
+    /// Messages to clients are compressed if they have at least this many bytes. For smaller ones, the saving is not
+    /// worth the receiver's CPU time. Default 256.
     package var compressionThreshold = 256
     /// Whether to send a message to many sockets with one system call (io_uring). By default, the node uses io_uring
     /// only if it is faster than one call per socket.
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000
-    /// How many extra connections the node accepts once a connection limit is reached. They are accepted only so that
-    /// the node can send them an error response. Any further connection is closed at once. Default 1,024.
+    /// How many connections beyond a connection limit still get an error response. Any further connection is closed at
+    /// once. Default 1,024.
     package var connectionMargin = 1_024
-    /// Maximum number of connections per address. Further upgrades are refused with 503. nil means no limit. Default
+    /// Maximum number of connections per address, or nil for no limit. Further upgrades are refused with 503. Default
     /// 10,000.
     package var connectionsPerAddress: Int? = 10_000
     /// Addresses exempt from the per-address limit. Default: loopback.
     package var exemptAddresses = AddressBlock.loopback
     /// Proxies whose `X-Forwarded-For` is trusted. Default none.
     package var trustedProxies: [AddressBlock] = []
-    /// Maximum rate of upgrades. Further ones are refused with 503 and a retry delay. nil means no limit. Default 5,000
-    /// per second.
+    /// Maximum number of WebSocket upgrades per second, or nil for no limit. Further ones are refused with 503 and a
+    /// retry delay. Default 5,000.
     package var upgradesPerSecond: Int? = 5_000
     /// How many upgrades the node accepts in a burst. Default 10,000.
     package var upgradeBurst = 10_000
-    /// Maximum requests per second on an HTTP connection. Further ones are refused with 429. nil means no limit.
-    /// Default nil.
+    /// Maximum requests per second on an HTTP connection. Further ones are refused with 429. The default, nil, means no
+    /// limit.
     package var requestsPerSecond: Int?
-    /// How many HTTP requests are accepted in a burst. nil means one second's worth of requests. Default nil.
+    /// How many HTTP requests are accepted in a burst. The default, nil, means one second's worth of requests.
     package var requestBurst: Int?
     /// The memory limit of the process in bytes: see ``OutputGuard``. Default nil, which means no limit.
     package var memoryLimit: Int?
@@ -47,8 +47,8 @@ package struct FrontSettings: Sendable {
     package var outboundHighMark = 262_144
     /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
     package var outboundLowMark = 65_536
-    /// How many bytes of replies may be queued for a congested connection before the node stops reading from it.
-    /// Default 256 KiB.
+    /// The limit for unread replies on a congested connection, in bytes. Above it, the node stops reading from the
+    /// client. Default 256 KiB.
     package var unreadReplyLimit = 262_144
     /// Maximum size of a request head in bytes. Larger ones are answered with 431. Default 16 KiB.
     package var headLimit = RequestHead.defaultLimit
@@ -63,8 +63,8 @@ package struct FrontSettings: Sendable {
     package var pongTimeout: Duration = .seconds(60)
     /// How long the node waits for the client to answer a close frame. Default 5 s.
     package var closeTimeout: Duration = .seconds(5)
-    /// How long the node keeps sending the HTTP response to an SQL query or a trace after the client has half-closed
-    /// the connection. Default 5 s.
+    /// How long a streamed HTTP response (an SQL result or a trace) may continue after the client has half-closed the
+    /// connection. Default 5 s.
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)

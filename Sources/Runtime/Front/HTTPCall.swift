@@ -6,7 +6,7 @@ import Model
 ///
 /// Confined to its loop.
 final class HTTPCall {
-    /// The maximum total size of the replies that one HTTP request holds. A single reply may be larger.
+    /// The maximum total size of the replies to one HTTP request, in bytes. A single reply may be larger.
     private static let byteLimit = 16 << 20
     private static let tooLarge = Refusal.internal(
         "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
@@ -33,9 +33,9 @@ final class HTTPCall {
 
     /// - Parameters:
     ///   - address: the client's address; nil for internal calls.
-    ///   - earlierBytes: the size of the replies that the HTTP request still holds from earlier calls.
-    ///   - isClientGone: returns true after the client has disconnected; nil if the call must finish even then.
-    ///   - each: called with every reply as it arrives; nil if only the last reply to each command matters.
+    ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
+    ///   - isClientGone: returns true after the client has disconnected. Pass nil if the call must finish even then.
+    ///   - each: called with every reply as it arrives. Pass nil if only the last reply to each command matters.
     ///   - answer: called once at the end, with one reply for each command, in order.
     init(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
@@ -101,7 +101,8 @@ final class HTTPCall {
         return missing == 0
     }
 
-    /// Like ``end(because:at:)``, but also replaces the results of reads with refusals, which frees their memory.
+    /// Ends the call early, like ``end(because:at:)``. To free memory, it also discards the data that was already read,
+    /// and answers those commands with refusals.
     func abort(because reason: String, at now: WallTime) {
         guard answer != nil else { return }
         for index in replies.indices where (replies[index]?.resultBytes ?? 0) > 0 { replies[index] = nil }
@@ -129,7 +130,7 @@ final class HTTPCall {
 }
 
 extension Command {
-    /// Whether the command only looks up messages, topics or presence, so that it can be dropped without harm.
+    /// Whether the command only reads messages, topics or presence. Such a command is safe to drop.
     fileprivate var isLookup: Bool {
         switch self {
         case .history, .numberedHistory, .row, .presence, .listTopics, .describeTopic, .topicPermission: true

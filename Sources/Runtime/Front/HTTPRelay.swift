@@ -1,20 +1,19 @@
 import NIOCore
 import WebSocket
 
-/// Passes a connection's bytes to its HTTP handlers (the "HTTP side"), and watches for upgrades. Here, an upgrade is a
-/// request for a WebSocket or an event stream.
+/// Passes a connection's bytes to its HTTP handlers, and watches for upgrades. Here, an upgrade is a request for a
+/// WebSocket or an event stream. Confined to its event loop.
 ///
 /// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay holds
-/// back the upgrade, and everything after it, until the earlier responses are written. Then the relay accepts or
-/// refuses the upgrade by the same rules as the ``Sniffer``. If the upgrade is accepted, a ``ClientConnection``
-/// replaces the relay. If the upgrade is refused, the connection either closes or goes on serving HTTP, depending on
-/// the refusal.
+/// back the upgrade, and everything after it, until the earlier responses are written. It then accepts or refuses the
+/// upgrade by the same rules as the ``Sniffer``. On acceptance, a ``ClientConnection`` replaces the relay. After a
+/// refusal, the connection closes or goes on serving HTTP, depending on the reason.
 ///
-/// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
-/// head plus the bytes of one socket read. Use it only on its event loop.
+/// The relay reads from the socket only when the HTTP handlers ask for more data. It therefore buffers at most one
+/// request head plus the bytes of one socket read.
 ///
-/// One read can contain thousands of chunks or upgrades. If the loop has no time for them, the input stays buffered,
-/// and the relay waits for its turn in the ``InputScheduler``.
+/// One socket read can contain thousands of chunks or upgrades. If the loop has no time for them, the input stays
+/// buffered, and the relay waits for its turn in the ``InputScheduler``.
 final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -26,7 +25,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var framing: RequestFraming
     private var context: ChannelHandlerContext?
     private var stream: HTTPStream?
-    /// Keeps the permit of a closed connection until its request handlers finish. Nil if no handlers were started.
+    /// Keeps a closed connection counted against the connection limits until its request handlers finish. Nil if no
+    /// handlers were started.
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
     /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
@@ -39,19 +39,21 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var unansweredBytes = 0
     /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
     private var isPaused = false
-    /// Whether the HTTP side has asked for more data while the relay was paused or was waiting for its turn.
+    /// Whether the HTTP handlers have asked for more data, and the relay has postponed that read.
     private var hasPendingRead = false
     /// Whether the relay is in the queue of the ``InputScheduler``.
     private var isScheduled = false
-    /// Whether the waiting upgrade or invalid request can be handled now, because all earlier responses are written.
+    /// Whether all earlier responses are written, so that the relay can now answer the waiting upgrade or invalid
+    /// request.
     private var isDecisionDue = false
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
-    /// Maximum number of unanswered requests on a connection. Further requests stay buffered. Without the limit,
-    /// thousands of requests could start at once: when a client closes the connection, all of its unread input arrives,
-    /// whether or not the relay asked for it.
+    /// Maximum number of unanswered requests on a connection. Further requests stay buffered.
+    ///
+    /// Reading only on demand is not enough: when a client closes the connection, all of its unread input arrives at
+    /// once. That input could start thousands of requests.
     private static let pipelineLimit = 16
     /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
     /// megabytes of input can arrive at once when a client closes its side of the connection.
@@ -65,8 +67,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         /// An upgrade request is waiting for earlier responses to be written. The first `count` bytes of `held` are the
         /// head of that request.
         case upgradeWaiting(UpgradeNegotiator.UpgradeRequest, count: Int)
-        /// An invalid request is waiting for earlier responses to be written. The error response to this request will
-        /// be the last response on the connection.
+        /// An invalid request is waiting for earlier responses to be written. The relay will then send an error and
+        /// close the connection.
         case refused(RequestProblem)
         /// No further request is answered. Bytes are read and dropped, so that the relay notices when the connection
         /// ends.
@@ -119,15 +121,15 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the requests that have
-        // already arrived. If some of them are postponed, `endTurn` calls `stopAcceptingRequests` after they have run.
+        // already arrived. If some are still postponed, `endTurn` makes this call later.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
 
-    /// Unregisters the connection from its loop, unless a ``ClientConnection`` has taken it over.
+    /// Unregisters the connection from its event loop, unless a ``ClientConnection`` has taken it over.
     ///
-    /// The connection keeps its permit until its request handlers have finished. Otherwise a client could start any
-    /// number of requests, by disconnecting after each one.
+    /// The connection counts against the connection limits until its request handlers finish. Otherwise, a client could
+    /// run any number of requests at once by disconnecting after each one.
     private func connectionEnded(_ context: ChannelHandlerContext) {
         end()
         guard let permit = front.confined?.sessionlessChannels.removePermit(of: context.channel) else { return }
@@ -148,8 +150,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         var bytes = unwrapInboundIn(data)
         switch stage {
         case .relaying:
-            // Discard the bytes that were already passed on. Otherwise the buffer would keep growing if every read
-            // ended inside a request head.
+            // Discard the bytes that were already passed on. The buffer is otherwise freed only when it is empty, which
+            // never happens if every read ends in the middle of a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
             advance()
@@ -181,7 +183,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         loop.input.enqueue(self, waitingBytes: held.readableBytes)
     }
 
-    /// Passes HTTP requests to the HTTP side. Stops at the first upgrade or invalid request.
+    /// Passes requests to the HTTP handlers. Stops at the first upgrade or invalid request.
     private func relay() {
         var ready = 0
         let laterBytes = held.readableBytes - Self.bytesAtOnce
@@ -203,8 +205,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 mustSendContinue = false
                 ready += count
             case .trailers(let count):
-                // No endpoint uses trailers, so drop them. The HTTP decoder would obey a trailer such as
-                // `Connection: close`, and reject the next request.
+                // Drop the trailers, which no endpoint uses. A trailer such as `Connection: close` would make the HTTP
+                // decoder reject the next request.
                 guard passEarlierRequests(&ready) else { return }
                 held.moveReaderIndex(forwardBy: count)
             case .head(let head, let count):
@@ -232,8 +234,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 return sendContinue()
             case .unclear:
                 passToHTTP(ready)
-                // If the head was valid, the error is in a chunked body. End the input here, so that the HTTP side sees
-                // an incomplete body. Its decoder must not get the rest, because it might find requests in it.
+                // If the request head was valid, the error is in a chunked body. End the input here, so that the HTTP
+                // handlers see an incomplete body. The HTTP decoder must not get the remaining bytes, because it might
+                // parse them as new requests.
                 guard let problem = framing.problem else { return stopAcceptingRequests() }
                 return refuse(problem)
             case .finished:
@@ -257,8 +260,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         mustSendContinue = head.expectsContinue && framing.isInsideRequest
     }
 
-    /// Passes on the `count` bytes that precede a request head or trailers, and sets `count` to 0. Returns false if the
-    /// HTTP side has rejected these bytes and closed the connection. `held` is then empty.
+    /// Passes the first `count` buffered bytes to the HTTP handlers, and sets `count` to 0.
+    ///
+    /// - Returns: false if the handlers rejected the bytes and closed the connection. `held` is then empty.
     private func passEarlierRequests(_ count: inout Int) -> Bool {
         passToHTTP(exchange(&count, with: 0))
         guard case .relaying = stage else { return false }
@@ -278,8 +282,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Finishes one read from the socket. Normally, the HTTP handlers then ask for the next read. If they got no bytes
-    /// this time, they will not ask, so the relay starts the next read itself.
+    /// Finishes one read from the socket. The HTTP handlers ask for more data only after they have received some. If
+    /// this read gave them nothing, the relay starts the next read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break
@@ -310,7 +314,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Stops accepting requests. The HTTP handlers answer the earlier requests and then see the end of input.
     private func stopAcceptingRequests() {
         guard ignoreRequests() else { return }
-        // Pass the bytes of the current read to the HTTP side before signalling the end of input.
+        // Pass the bytes of the current read to the HTTP handlers before signalling the end of input.
         completeRead()
         stream?.endInput()
     }
@@ -333,9 +337,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         return UpgradeNegotiator(loop: loop, shared: shared, transport: .channel(context), isSecure: isSecure)
     }
 
-    /// Waits until the socket has accepted all earlier responses, and then handles the waiting upgrade or invalid
-    /// request. Without the wait, WebSocket frames could overtake those responses, because a WebSocket writes directly
-    /// to the socket.
+    /// Handles the waiting upgrade or invalid request once all earlier responses are written to the socket. A WebSocket
+    /// writes directly to the socket, so its frames could otherwise overtake those responses.
     private func awaitEarlierResponses() {
         guard isWaiting, responses == requests, let context else { return }
         let written = context.eventLoop.makePromise(of: Void.self)
@@ -384,7 +387,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         }
     }
 
-    /// Ends the HTTP side, and replaces the relay with a client connection, which gets the remaining bytes.
+    /// Shuts down the HTTP handlers, and replaces the relay with a client connection. The new connection gets the
+    /// remaining bytes.
     private func switchToClient(_ connection: () -> ClientConnection, _ context: ChannelHandlerContext) {
         let rest = held
         end()
@@ -430,8 +434,9 @@ extension HTTPRelay: ScheduledInput {
 extension HTTPRelay: HTTPStreamTransport {
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.ioOnClosedChannel) ?? () }
-        // If a body turns out to be invalid after its request was answered, the HTTP side writes a second response.
-        // Drop it, because a proxy would deliver it to the client of the next request.
+        // Drop a second response to the same request. The HTTP handlers write one if they answer a request and then
+        // find that its body is invalid. A proxy would mistake it for the response to the next request, possibly
+        // another client's.
         guard responses < requests else { return promise?.fail(ChannelError.outputClosed) ?? () }
         context.write(data, promise: promise)
     }
@@ -457,7 +462,7 @@ extension HTTPRelay: HTTPStreamTransport {
         sendContinue()
         if isPaused, case .relaying = stage {
             isPaused = false
-            // The HTTP side is in the middle of a write. Let the write return before passing on more requests.
+            // The HTTP handlers are in the middle of a write. Let the write return before passing on more requests.
             context?.eventLoop.assumeIsolated().execute {
                 self.advance()
                 self.resumeReading()

@@ -2,10 +2,11 @@ import Broker
 import Model
 import NIOCore
 
-/// Moves the clients of one loop to other nodes, and decides whether new clients may connect. Confined to its loop.
+/// Moves the clients of one event loop to other nodes, and decides whether new clients may connect. Confined to its
+/// loop.
 ///
-/// There are two kinds of drain, and each ends independently of the other. The node drains itself when it stops or
-/// leaves the cluster. An operator can also drain a node that keeps running (``OperatorDrain``).
+/// There are two kinds of drain. A *node drain* happens when the node stops or leaves the cluster. An *operator drain*
+/// empties a node that keeps running (``OperatorDrain``). Ending one does not end the other.
 final class LoopDrain {
     /// The maximum reconnect delay for a client that is moved to another node. Each client is told to wait a random
     /// time up to this value, so that the clients do not all reconnect at once.
@@ -44,13 +45,13 @@ final class LoopDrain {
         operatorMoves = scheduleMoves(of: clients.filter { !$0.isConsole }, within: window, nodes: nodes)
     }
 
-    /// Ends an operator's drain. Clients that have not moved yet stay.
+    /// Ends an operator's drain. Clients that have not moved yet stay connected.
     func cancelOperatorDrain() {
         for move in operatorMoves ?? [] { move.cancel() }
         operatorMoves = nil
     }
 
-    /// Refuses all new clients, and cancels the moves of an operator's drain. Call it when the loop stops.
+    /// Refuses all new clients, and cancels an operator's drain if there is one. Call it when the loop stops.
     func stop() {
         isNodeDraining = true
         cancelOperatorDrain()

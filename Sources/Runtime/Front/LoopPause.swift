@@ -19,9 +19,8 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The current task may still schedule a flush, and the pause must start after that flush. Otherwise the flush
-        // could use up the whole pause, and the loop would not poll its sockets. The two nested calls of `execute` put
-        // the start of the pause behind the flush in the loop's task queue.
+        // The current task may still schedule a flush. If the flush ran during the pause, it could leave the loop no
+        // time to poll its sockets. Nesting two `execute` calls makes the pause start after the flush.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

@@ -2,13 +2,13 @@ import Model
 
 /// Decides when an event loop polls its mailbox instead of being woken for each message.
 ///
-/// Every loop must see every message, to keep the offsets of its topics current. But if nobody on the loop receives
-/// messages, that work can wait, and a wakeup costs more than the work itself.
+/// Every loop must process every message to keep its topic offsets current. On a loop with no subscribers, this is not
+/// urgent, and waking the loop costs more than processing the message.
 struct MailboxPolling {
     /// The time between two polls: 25 ms.
     static let interval: Duration = .milliseconds(25)
 
-    /// Whether messages may be waiting in the mailbox although the loop was not woken.
+    /// Whether the loop is polling. If so, messages can arrive in the mailbox without waking it.
     private(set) var isActive = false
     private var hasTimer = false
     private var lastWakeup = MonotonicTime.zero
@@ -19,7 +19,7 @@ struct MailboxPolling {
         return now < lastWakeup + Self.interval
     }
 
-    /// Starts to wait for the next poll. Returns whether the caller must start a timer for it.
+    /// Turns polling on. Returns true if the caller must start a timer for the next poll.
     mutating func start() -> Bool {
         defer { (isActive, hasTimer) = (true, true) }
         return !hasTimer

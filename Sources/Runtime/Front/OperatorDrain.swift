@@ -30,7 +30,7 @@ package final class OperatorDrain: Sendable {
         }
     }
 
-    /// Accepts clients again. Clients that have not moved yet stay.
+    /// Accepts clients again. Clients that have not moved yet stay connected.
     func cancel() {
         state.withLock { isActive in
             isActive = false

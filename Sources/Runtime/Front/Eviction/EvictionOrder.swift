@@ -30,28 +30,28 @@ package enum EvictionOrder {
         let excess = used - limit + limit / 10
         let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
         guard chosen.isEmpty, isEmergency else { return chosen }
-        // According to the estimates, the connections are not the cause of the shortage. But an estimate may be far too
-        // low, and the node is about to run out of memory, so close large connections anyway.
+        // The estimates say that connections are not causing the memory shortage, but estimates can be far too low. The
+        // node is about to run out of memory, so close large connections anyway.
         let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
         return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
     }
 
     /// Returns the indexes of the connections to close, in order.
     ///
-    /// The result may free less than `excess`. It contains only the worst offenders, because the sizes are estimates.
-    /// The caller must measure the memory again before it closes more connections.
+    /// Only the worst offenders are chosen, because the sizes are estimates. Closing them may free less than `excess`.
+    /// The caller must measure the memory again before it closes more.
     ///
     /// - Parameters:
     ///   - excess: how many bytes should be freed.
-    ///   - reserve: how many bytes all connections together may keep. If they use less, the shortage has another
-    ///     cause, and closing them would not help.
+    ///   - reserve: how many bytes all connections together may keep. If they use less, the shortage has another cause,
+    ///     and closing them would not help.
     package static func choose(among connections: [ConnectionMemory], freeing excess: Int, reserve: Int) -> [Int] {
         var owners: [QuotaOwner: Int] = [:]
         var addresses: [NetworkAddress?: Int] = [:]
         var scores: [(index: Int, score: Int)] = []
-        // Compute running totals for each user and each address, from the smallest connection to the largest. A
-        // connection's score is the sum of its two totals. The score therefore leaves out larger connections, which are
-        // closed first.
+        // Go from the smallest connection to the largest, and keep a running total for each user and each address. A
+        // connection's score is its user's total plus its address's total. Larger connections do not count towards the
+        // score, because they are closed first.
         for index in connections.indices.sorted(by: { connections[$0].bytes < connections[$1].bytes }) {
             let connection = connections[index]
             let ofOwner = owners[connection.owner, default: 0] + connection.bytes
@@ -74,8 +74,8 @@ package enum EvictionOrder {
 /// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
 /// cause of the shortage.
 ///
-/// The first emergency occurs when the memory use exceeds the limit by an eighth. Another one occurs only after the use
-/// has grown again. Otherwise, a node whose memory is full of topics would keep closing connections in vain.
+/// The first emergency occurs when memory use exceeds the limit by an eighth. Each further one requires more growth.
+/// This keeps the node from closing connections again and again when topics are what fills its memory.
 package struct MemoryEmergency {
     private let limit: Int
     /// The lowest use of memory since the last emergency; 0 before the first.

@@ -28,8 +28,8 @@ extension FrontLoop {
     /// How long the loop closes connections before it serves its other clients.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
-    /// Estimates the memory of every connection and HTTP call of this loop, in a single pass. Blocking the loop for
-    /// that long is acceptable, because this runs only when the node is short of memory, and no request calls it.
+    /// Estimates the memory of every connection and HTTP call on this event loop. This blocks the loop for the whole
+    /// scan, which is acceptable because it happens only when the node is short of memory.
     func evictionCandidates() -> [EvictionCandidate] {
         var candidates: [EvictionCandidate] = []
         for client in sessions.clients {
@@ -67,7 +67,7 @@ extension FrontLoop {
         (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.heldBytes ?? 0
     }
 
-    /// Ends connections and calls from the start of `targets` until the time is up. Returns the remaining ones.
+    /// Closes `targets` in order, for at most `evictionTime`. Returns those that it did not reach.
     func evict(_ targets: ArraySlice<EvictionTarget>) -> ArraySlice<EvictionTarget> {
         let end = NIODeadline.now() + Self.evictionTime
         var rest = targets
@@ -97,7 +97,8 @@ extension FrontLoop {
         closeAtOnce(context.channel)
     }
 
-    /// Frees the replies of an HTTP call, and closes its session. The client gets refusals if it is still connected.
+    /// Discards an HTTP call's replies, and closes its session. If the client is still connected, it receives errors
+    /// instead.
     private func evictCall(_ connection: ConnectionID) {
         guard case .httpCall(let call)? = sessions.owner(of: connection) else { return }
         counters[.evicted] += 1
@@ -105,8 +106,8 @@ extension FrontLoop {
         closed(connection)
     }
 
-    /// Closes a client's socket at once. The client is told the reason only if the socket has room for it. An orderly
-    /// close would keep the unsent output in memory for seconds.
+    /// Closes a client's socket at once, because an orderly close would keep the unsent output in memory for seconds.
+    /// The client is told the reason only if the socket's send buffer has room.
     private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
         client.discardPostponedWork()

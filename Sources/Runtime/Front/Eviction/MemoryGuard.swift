@@ -6,11 +6,12 @@ import NIOCore
 /// eviction*.
 ///
 /// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
-/// has. The guard acts only if the measured memory of the process is above the limit. It uses estimates only to choose
-/// the connections (``EvictionOrder``). Estimates alone would be too high, because connections share large messages.
+/// has. The guard acts when the measured memory of the process exceeds the limit. It then uses estimates to choose the
+/// connections (``EvictionOrder``). The estimates cannot replace the measurement: their sum is too high, because
+/// connections share large messages.
 ///
-/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This covers what
-/// ``MemoryShares`` cannot foresee, such as topics with unusually long names.
+/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This protects against
+/// memory use that ``MemoryShares`` does not predict, such as topics with unusually long names.
 struct MemoryGuard: Sendable {
     /// The memory limit of the process in bytes.
     let limit: Int
@@ -18,8 +19,8 @@ struct MemoryGuard: Sendable {
     let ledger: SharedLedger
     let logger: Logger
 
-    /// The fastest growth of memory that the guard expects, in bytes per millisecond (about 2 GB/s). The guard measures
-    /// again before such growth could reach the limit.
+    /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s). It determines how long the
+    /// guard can safely sleep between measurements.
     private static let growthRate = 2 << 20
     /// The bounds of the time between two measurements, in milliseconds.
     private static let intervals = 50...2_000
@@ -42,8 +43,8 @@ struct MemoryGuard: Sendable {
                 let isEmergency = emergency.isReached(at: used)
                 let hasEvicted = used > limit ? await evict(used: used, isEmergency: isEmergency) : false
                 if !hasEvicted { ledger.setShortOfMemory(used > limit) }
-                // If nothing was closed, this expensive check may repeat indefinitely. Sleep long enough that the
-                // checks take at most a tenth of the time.
+                // If no connection was closed, memory use may stay high and this expensive check will keep repeating.
+                // Sleep long enough that the checks take at most a tenth of the time.
                 if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
                 if used > limit, !hasEvicted, start >= nextWarning {
                     nextWarning = start + Self.warningInterval
@@ -60,8 +61,8 @@ struct MemoryGuard: Sendable {
         }
     }
 
-    /// Returns free pages to the system, and measures how many bytes remain in use. Free memory that could not be
-    /// returned does not count, because the node will use it again.
+    /// Returns free heap pages to the operating system. The result is the number of bytes still in use. It excludes
+    /// free memory that the allocator keeps, because the node can reuse that memory.
     private static func trimHeap() -> Int {
         malloc_trim(0)
         return min(Int(clamping: ProcessUsage.memory), roost_heap_in_use())

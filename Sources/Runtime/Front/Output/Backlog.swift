@@ -6,16 +6,15 @@ import Model
 ///
 /// The broker stops delivering to a congested client, but it may already have produced a whole batch of deliveries
 /// (``DeliveryTurn/slice``). Encoding them all at once could take gigabytes, because some protocols encode a message
-/// once per subscription. The backlog therefore keeps the messages unencoded. All deliveries of one message then share
-/// one payload.
+/// once per subscription. The backlog therefore keeps the messages unencoded, so that each payload is stored only once.
 ///
 /// The backlog's size is bounded. It holds at most one batch of deliveries. Replies and presence events have their own
-/// limits, and ``entryLimit`` limits the notices about subscriptions.
+/// limits, and subscription notices are capped by ``entryLimit``.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
-    /// A client with this many entries in its backlog is disconnected. The broker keeps sending notices to a congested
-    /// client, for example when the permissions of its topics change.
+    /// A client with this many entries in its backlog is disconnected. The limit is needed because congestion does not
+    /// stop notices, such as those about changed permissions.
     fileprivate static let entryLimit = 250_000
     /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB before compression. A
     /// larger message is still written whole.
@@ -38,7 +37,8 @@ final class Backlog {
     /// the backlog again.
     fileprivate(set) var isWriting = false
 
-    /// The approximate size of the waiting output. It includes messages that other connections share.
+    /// The approximate size of the waiting output, in bytes. Messages that are shared with other connections count in
+    /// full.
     var byteCount: Int {
         entries.reduce(entries.count * MemoryLayout<Entry>.stride) { count, entry in
             switch entry {
@@ -61,11 +61,10 @@ final class Backlog {
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
-    /// Call this before writing a reply that contains a cursor.
+    /// Makes later replies discardable, like messages. Call this before writing a reply that contains a cursor.
     ///
-    /// When a backlog is discarded, its messages are dropped, but its replies are normally still sent. If one of those
-    /// replies contained a cursor, the client would resume from that cursor and miss the dropped messages. So any reply
-    /// that is added after this call is discarded together with the messages.
+    /// Normally, a closing connection drops the messages in its backlog but still sends the replies. A cursor in such a
+    /// reply would point past the dropped messages, so the client would skip them when it resumes.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
@@ -89,9 +88,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Pass this notice to the protocol adapter now. If it waited in the backlog, the client might subscribe
-            // again in the meantime, and the adapter would then apply the old notice to the new subscription. The
-            // client still sees the right order, because the adapter's output goes to the end of the backlog.
+            // Pass this notice to the protocol adapter now. If it waited, the client might resubscribe first, and the
+            // adapter would apply the old notice to the new subscription. The order is preserved, because the adapter's
+            // output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -119,9 +118,9 @@ extension ClientConnection {
     /// waiting messages are dropped. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Newer frames for this client may wait in a batch that is shared with other connections. Move them into the
-        // backlog, so that they are dropped too. If the client received them, it would later resume after them, and
-        // would miss the older, dropped messages.
+        // A batch that is shared with other connections may hold newer frames for this client. Move them into the
+        // backlog, so that they are dropped too. Otherwise, they would advance the client's cursor past the dropped
+        // messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

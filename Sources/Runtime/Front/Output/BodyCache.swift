@@ -7,7 +7,7 @@ import WebSocket
 /// The encoded body of a large event (``EventParts``). The output queues of all its receivers share the bytes.
 package struct SharedBody {
     package let bytes: WireBytes
-    /// Whether the bytes are the result of ``Deflater``.
+    /// Whether the bytes were compressed by ``Deflater``.
     package let isCompressed: Bool
 
     /// - Parameter compressed: the compressed form of `text`; nil to send `text` as it is.
@@ -24,9 +24,9 @@ package struct SharedBody {
         var (sentHead, sentTail) = (head, tail)
         if isCompressed {
             sentHead = Self.storedBlocks(head)
-            // Every compressed message ends with an empty block that lacks its last four bytes (RFC 7692 §7.2.1). The
-            // body was compressed as a whole message, so it ends that way too. Complete the body's last block with
-            // those four bytes, add the tail, and end with a new shortened empty block.
+            // A compressed message ends with an empty block whose last four bytes are cut off (RFC 7692 §7.2.1). The
+            // body already ends that way. To append `tail`, restore those four bytes, add `tail`, and end with a new
+            // truncated block.
             if !tail.isEmpty { sentTail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
@@ -56,10 +56,10 @@ package struct SharedBody {
     }
 }
 
-/// The bodies of the large events that a loop has sent recently. Confined to its loop.
+/// A cache of the encoded bodies of large events that an event loop has sent recently. Confined to its loop.
 ///
-/// Some receivers get each message individually instead of through fan-out: filtered subscriptions, groups, consumers,
-/// and clients that are catching up. This cache lets them still share one encoded copy of a large message.
+/// Fan-out encodes a message once for all subscribers. But some receivers are served one by one: filtered
+/// subscriptions, groups, consumers, and clients that are catching up. This cache lets them share one encoded copy too.
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
@@ -99,16 +99,16 @@ package struct BodyCache {
 
     /// Whether two items result in the same event.
     ///
-    /// Comparing the local sequence numbers is not enough, because different events can have the same number. For
-    /// example, all messages delivered through groups have the number 0. Also, an update to a table row can take away a
-    /// subscriber's right to read that row. That subscriber gets a deletion event instead of the update, and both
-    /// events have the same number.
+    /// Comparing local sequence numbers is not enough, because different events can have the same number:
+    /// - All messages that are delivered through groups have the number 0.
+    /// - If an update hides a table row from a subscriber, that subscriber gets a deletion event with the update's
+    ///   number.
     private static func isSame(_ left: Sequenced, _ right: Sequenced) -> Bool {
         guard left.isSnapshot == right.isSnapshot, left.number == right.number else { return false }
         let (left, right) = (left.record, right.record)
         if left === right { return true }
-        // Compare `formerPayload` (the last value of a deleted row) too. The log does not store this field, so the same
-        // message can have it when delivered live and lack it when read from the log.
+        // Also compare `formerPayload`, the last value of a deleted row. Two copies of one message can differ in this
+        // field, because a live message has it and a message from the log does not.
         return left.time == right.time && left.origin == right.origin && left.body == right.body
             && left.message?.formerPayload == right.message?.formerPayload
     }

@@ -47,12 +47,12 @@ extension ClientConnection {
     }
 
     private func sendOrScheduleQueue() {
-        // Output may be held back while the connection opens (`isOutputHeld`). Backpressure does not apply to that
-        // output, so it could grow without limit. Release it once it is too large.
+        // While the connection opens, its output may be held back (`isOutputHeld`), and there is no backpressure. Send
+        // the output once it is too large, so that it cannot grow without limit.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if the queue is empty now. Each flush resets the loop's budget for compression. Without
-        // flushes, the budget would run out and messages would be sent uncompressed.
+        // Request a flush even if the queue is empty now, because only a flush refills the loop's compression budget.
+        // Once that budget runs out, messages are sent uncompressed.
         needsFlush()
     }
 
@@ -92,7 +92,8 @@ extension ClientConnection {
         sendQueue()
     }
 
-    /// Writes the queue to the socket. Bytes that the socket does not accept go through the channel.
+    /// Writes the queued output directly to the socket. Whatever does not fit is handed to the NIO channel, which sends
+    /// it later.
     private func sendQueue() {
         guard !isOutputHeld, !outbound.isWritingToChannel else { return }
         guard outbound.isDirect, let descriptor = outbound.descriptor else { return writeToChannel() }
@@ -109,8 +110,8 @@ extension ClientConnection {
         allowDirectSend()
     }
 
-    /// Writes the queue through the channel, and first creates the channel if the socket has none. Short frames are
-    /// combined, because each write in NIO has a high fixed cost.
+    /// Writes the queued output through the NIO channel, which is created if necessary. Short frames are combined,
+    /// because each write in NIO has a high fixed cost.
     private func writeToChannel() {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }

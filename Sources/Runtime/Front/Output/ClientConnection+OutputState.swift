@@ -12,9 +12,9 @@ extension ClientConnection {
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)
             if getsockopt(descriptor, CInt(IPPROTO_TCP), TCP_INFO, &information, &length) == 0 {
-                // Use incoming data as the sign that the client is alive. TCP acks prove less, because the client's
-                // kernel sends them even if the client program hangs. But a client that does not answer pings may never
-                // send any data, so use acks for such a client.
+                // Prefer received data as the sign of life, because the client's kernel sends TCP acks even if the
+                // program hangs. Fall back to acks for clients that do not answer pings, because they may never send
+                // data.
                 let silence = answersPings ? information.tcpi_last_data_recv : information.tcpi_last_ack_recv
                 heardAt = now + .milliseconds(-Int64(silence))
             }

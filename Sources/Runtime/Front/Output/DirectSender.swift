@@ -1,23 +1,22 @@
 import Broker
 
-/// Sends a shared batch straight to the sockets of its subscribers, without queueing it for each of them. Confined to
-/// its loop.
+/// Sends a batch of frames straight to the sockets of its subscribers, bypassing their output queues. Confined to one
+/// event loop.
 final class DirectSender {
-    /// The value in `descriptors` for a connection whose socket must not be written to directly, because the connection
-    /// has queued frames, is closing, or uses TLS.
+    /// Marks a connection that does not allow direct sends: it has queued frames, is closing, or uses TLS.
     private static var noDirectSend: CInt { -1 }
 
     /// The socket of each connection, by connection index.
     private var descriptors: ContiguousArray<CInt> = []
-    /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
-    /// is not faster than separate calls.
+    /// The io_uring that sends the same bytes to many sockets with one system call. Nil if io_uring is unavailable,
+    /// disabled, or no faster than separate calls.
     private let ring: SendRing?
 
     init(ring: SendRing?) {
         self.ring = ring
     }
 
-    /// Whether one system call serves many sockets.
+    /// Whether io_uring is used to send to many sockets with one system call.
     var hasRing: Bool { ring != nil }
 
     /// Allows direct sends to a connection's socket. The connection must have no other pending output.
@@ -30,11 +29,13 @@ final class DirectSender {
     /// Stops direct sends to a connection's socket.
     func disallow(_ connection: ConnectionID) { allow(connection, Self.noDirectSend) }
 
-    /// The inner loop of fan-out: sends the bytes to each member that has this wire form and waits for the list's
-    /// batch. Also records in `batches` that these members no longer wait.
+    /// Sends a batch of frames to the members of a subscriber list. This is the inner loop of fan-out.
     ///
-    /// - Returns: how many sockets accepted all bytes, and the connections that still need some or all of them. Each of
-    ///   these connections comes with the result of its send, or with nil if it does not allow direct sends.
+    /// It serves the members that use the encoding `form` and are waiting for this batch. It marks them in `batches` as
+    /// no longer waiting.
+    ///
+    /// - Returns: `sent` is the number of sockets that accepted all bytes. `rest` lists the other connections, each
+    ///   with the result of its send. The result is nil if the connection does not allow direct sends.
     func send(
         _ bytes: UnsafeRawBufferPointer, to members: Hub.List, of list: ListID, in form: WireForm.Index,
         batches: inout SharedBatches

@@ -51,7 +51,7 @@ struct FrameCompressor: ~Copyable {
         return compressed.count < message.count ? compressed : nil
     }
 
-    /// A final, unmasked frame with a payload.
+    /// Creates a final, unmasked WebSocket frame that contains `payload`.
     private mutating func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
         header.removeAll(keepingCapacity: true)
         FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: payload.count, into: &header)

@@ -7,7 +7,7 @@ import Synchronization
 /// number of cells, and newer messages replace older ones. If a frame was already evicted, the loop encodes the message
 /// again.
 package final class FrameExchange: Sendable {
-    /// Number of cells.
+    /// The number of frames that the cache can hold.
     static let cellCount = 128
     /// Maximum size of a cached frame in bytes. With this limit, the whole cache takes at most 8 MiB. Each loop encodes
     /// larger frames itself. The limit applies to the uncompressed size, because the metrics count those encodings.
