@@ -47,7 +47,7 @@ struct ChannelTests {
     @Test("creates topics only up to the limit, and no system topics")
     func creates() {
         var settings = ShardSettings()
-        settings.topics = 2
+        settings.topics.limit = 2
         let bench = Bench(settings: settings)
         let commands = ["$a", "a", "b", "c", "a"].map { follow($0) { $0.missingTopic = .create(TopicDefaults()) } }
         #expect(refusals(commands, from: bench.open(0), on: bench) == [true, false, false, true, false])
@@ -56,7 +56,7 @@ struct ChannelTests {
     @Test("creates only half as many topics with delegated rights")
     func createsWithDelegatedRights() {
         var settings = ShardSettings()
-        settings.topics = 2
+        settings.topics.limit = 2
         let bench = Bench(settings: settings)
         var visitor = Principal(user: "", roles: [])
         visitor.delegatedRights = [.read, .create]

@@ -39,7 +39,7 @@ private final class GroupScenario {
 
     init(seed: UInt64) {
         var settings = ShardSettings()
-        if seed % 2 == 0 { settings.consumerGroupMessageBytes = Self.messageBytes }
+        if seed % 2 == 0 { settings.consumers.groupMessageBytes = Self.messageBytes }
         let isWildcard = seed % 3 != 0
         (self.seed, random, bench) = (seed, RandomSource(seed: seed), Bench(settings: settings))
         groupFilter = filter(isWildcard ? "jobs/+" : "jobs/shared")

@@ -176,7 +176,7 @@ final class ConsumerGroupTests {
 
     @Test("starts although the user of its oldest member has no storage left", arguments: [false, true])
     func oldestMemberWithoutQuota(lacksBytes: Bool) {
-        start { if lacksBytes { $0.consumerBytes = 40_000 } else { $0.consumers = 3 } }
+        start { if lacksBytes { $0.consumers.bytes = 40_000 } else { $0.consumers.limit = 3 } }
         for name in numbers(lacksBytes ? 50 : 0).map({ "jobs/\($0)" + String(repeating: "x", count: 100) }) {
             bench.create(name)
             bench.publish(name, "old")
@@ -272,7 +272,7 @@ final class ConsumerGroupTests {
 
     @Test("leaves messages in the log if its user has no memory left, and loses none")
     func messageLimit() {
-        start { $0.consumerGroupMessageBytes = 10_000 }
+        start { $0.consumers.groupMessageBytes = 10_000 }
         let eve = open("eve", window: 8)
         join(eve, groups: 0..<4)
         let payloads = numbers(30).map { $0 + String(repeating: "x", count: 1_000) }
@@ -284,7 +284,7 @@ final class ConsumerGroupTests {
 
     @Test("is suspended until one of its users has room for its positions", arguments: [false, true])
     func positionLimit(isJoinedByAlice: Bool) {
-        start { $0.consumerGroupPositionBytes = 10 * 256 }
+        start { $0.consumers.groupPositionBytes = 10 * 256 }
         let members = [open("eve"), open("eve")]
         for (index, client) in members.enumerated() { join(client, "\(index)/+") }
         for name in numbers(2).flatMap({ level in numbers(12).map { "\(level)/\($0)" } }) {

@@ -161,7 +161,7 @@ struct ConsumerTests {
     @Test("is refused if its user has half of all consumers")
     func limit() {
         var settings = ShardSettings()
-        settings.consumers = 2
+        settings.consumers.limit = 2
         let bench = Bench(settings: settings)
         bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
         let refusals = ["ann", "ann", "bob", "eve"].enumerated().map { index, user in

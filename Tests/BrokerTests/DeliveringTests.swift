@@ -71,7 +71,7 @@ struct DeliveringTests {
     @Test("refuses filters that are too long, alone or with those that the connection has, and counts equal ones once")
     func tooLong() {
         var settings = ShardSettings()
-        (settings.selectorBytes, settings.selectorBytesPerConnection) = (1_000, 2_500)
+        (settings.connections.selectorBytesPerSubscription, settings.connections.selectorBytes) = (1_000, 2_500)
         let bench = Bench(settings: settings)
         for number in 0..<20 { bench.create("t\(number)") }
         let client = bench.open(0)
@@ -96,7 +96,7 @@ struct DeliveringTests {
     @Test("lets a branch's filters count with those of its connection")
     func branches() {
         var settings = ShardSettings()
-        settings.selectorBytesPerConnection = 200
+        settings.connections.selectorBytes = 200
         let bench = Bench(settings: settings)
         bench.create("t")
         let client = bench.open(0)
@@ -178,7 +178,7 @@ struct DeliveringTests {
         arguments: [(1_000_000, false), (1_000, true)])
     func bufferLimit(limit: Int, needsLog: Bool) {
         var settings = ShardSettings()
-        settings.totalRecentBytes = limit
+        settings.reads.totalRecentBytes = limit
         let bench = Bench(settings: settings)
         let client = bench.open(0)
         let names = (0..<10).map { "t/\($0)" }
@@ -200,8 +200,8 @@ struct DeliveringTests {
     @Test("to a congested connection comes from the log, in pages, and joins the list again when level")
     func congested() {
         var settings = ShardSettings()
-        settings.pageMessages = 2
-        settings.recentMessages = 1
+        settings.reads.pageMessages = 2
+        settings.reads.recentMessages = 1
         let bench = Bench(settings: settings)
         bench.create("t")
         let client = bench.open(0)
@@ -240,7 +240,7 @@ struct DeliveringTests {
     @Test("reads for a connection only as many topics at once as it may")
     func reads() {
         var settings = ShardSettings()
-        settings.catchUpsPerConnection = 2
+        settings.reads.perConnection = 2
         let bench = Bench(settings: settings)
         for name in ["a", "b", "c"] {
             bench.create(name)

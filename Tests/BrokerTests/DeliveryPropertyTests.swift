@@ -92,11 +92,11 @@ private struct Interleaving {
     init(seed: UInt64) {
         random = RandomSource(seed: seed)
         var settings = ShardSettings()
-        settings.pageMessages = Int.random(in: 1...4, using: &random)
-        settings.recentMessages = Int.random(in: 1...6, using: &random)
-        settings.totalRecentBytes = Int.random(in: 200...4_000, using: &random)
-        settings.catchUpsPerConnection = Int.random(in: 1...3, using: &random)
-        settings.topicsPerTurn = Int.random(in: 1...4, using: &random)
+        settings.reads.pageMessages = Int.random(in: 1...4, using: &random)
+        settings.reads.recentMessages = Int.random(in: 1...6, using: &random)
+        settings.reads.totalRecentBytes = Int.random(in: 200...4_000, using: &random)
+        settings.reads.perConnection = Int.random(in: 1...3, using: &random)
+        settings.topics.perTurn = Int.random(in: 1...4, using: &random)
         bench = Bench(settings: settings)
         let shapes: [[String]] = [["t0"], ["#"], ["t0", "t1"], ["t0", "#"], ["+", "t1"], ["t1"]]
         for (index, shape) in shapes.enumerated() {

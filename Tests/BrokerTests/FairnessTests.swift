@@ -39,7 +39,7 @@ struct FairnessTests {
     @Test("applies the presence limit to subscriptions that are set up together")
     func pendingMembers() {
         var settings = ShardSettings()
-        settings.presencesPerConnection = 1
+        settings.presence.perConnection = 1
         let bench = Bench(settings: settings)
         for name in ["a", "b"] { bench.create(name, durability: .memory) }
         #expect(refusals([.follow("a", "b", presence: .member)], from: bench.open(0), on: bench) == 1)
@@ -48,7 +48,7 @@ struct FairnessTests {
     @Test("keeps some topics for other users and for admins", arguments: [false, true])
     func topics(onFirstUse: Bool) {
         var settings = ShardSettings()
-        settings.topics = 40
+        settings.topics.limit = 40
         let bench = Bench(settings: settings)
         func created(by client: ConnectionID) -> Int {
             let before = bench.ledger.registry.liveCount

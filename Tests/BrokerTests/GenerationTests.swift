@@ -93,7 +93,7 @@ extension GroupTests {
 
     @Test("write their record again before the records of deleted topics push it out")
     func crowdedOutByDeletedTopics() {
-        let bench = bench { $0.groupRefresh = 20 }
+        let bench = bench { $0.groups.refreshInterval = 20 }
         bench.create("work")
         _ = join(bench, 0, acknowledges: true)
         func ownRecordCount() -> Int { records(bench).count { $0.contains(#""topic":"work""#) } }

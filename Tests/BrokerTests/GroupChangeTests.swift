@@ -214,8 +214,8 @@ extension GroupTests {
     @Test("let a member go on to whom it could not be said that its time was over")
     func lostTimeoutNotices() {
         let bench = bench {
-            $0.openRequestsPerConnection = 2
-            $0.groupAttempts = 1_000
+            $0.requests.openPerConnection = 2
+            $0.groups.attempts = 1_000
         }
         bench.losesPeerMessage = { if case .ackTimedOut = $0 { true } else { false } }
         bench.create("work")

@@ -19,7 +19,7 @@ extension GroupTests {
 
     @Test("of one user leave room for the owner's and for everybody else's, however many that user makes")
     func shares() {
-        let bench = bench { $0.groupsPerTopic = 20 }
+        let bench = bench { $0.groups.perTopic = 20 }
         bench.create("work")
         let mallory = bench.open(0, stranger("mallory"))
         let answers = (1...20).map { make(bench, "junk \($0)", mallory) }
@@ -35,7 +35,7 @@ extension GroupTests {
 
     @Test("that never got past a message are forgotten an hour after their last member, and others are not")
     func forgetting() {
-        let bench = bench { $0.groupsPerTopic = 4 }
+        let bench = bench { $0.groups.perTopic = 4 }
         bench.create("work")
         let mallory = bench.open(0, stranger("mallory"))
         for number in 1...2 { #expect(make(bench, "junk \(number)", mallory) == "subscribed work {}") }

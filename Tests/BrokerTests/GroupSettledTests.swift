@@ -155,8 +155,8 @@ extension GroupTests {
     @Test("keep the longest ranges at the limit, and lose nothing there")
     func limit() {
         func widen(_ settings: inout ShardSettings) {
-            settings.groupWindow = 10_000
-            settings.openRequestsPerConnection = 10_000
+            settings.groups.window = 10_000
+            settings.requests.openPerConnection = 10_000
         }
         let ledger = TestLedger()
         let before = bench(ledger: ledger, widen)

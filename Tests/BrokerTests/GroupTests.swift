@@ -67,7 +67,7 @@ struct GroupTests {
 
     @Test("give each message to one member, this node's first, and to others as far as those have room")
     func oneEach() {
-        let bench = bench { $0.groupWindow = 2 }
+        let bench = bench { $0.groups.window = 2 }
         bench.create("work")
         bench.tellPresence([far("far")])
         let members = [join(bench, 0), join(bench, 1)]
@@ -223,9 +223,9 @@ struct GroupTests {
     func backlog() {
         for acknowledges in [true, false] {
             let bench = bench {
-                $0.groupWaiting = 8
-                $0.groupWaitingBytes = 10
-                $0.groupWindow = 4
+                $0.groups.waiting = 8
+                $0.groups.waitingBytes = 10
+                $0.groups.window = 4
             }
             bench.create("work")
             let member = join(bench, 0, acknowledges: acknowledges)

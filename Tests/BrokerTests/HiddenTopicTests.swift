@@ -59,7 +59,7 @@ struct HiddenTopicTests {
     @Test("cannot tell from the limit on cursors whether the topic exists")
     func cursors() {
         var settings = ShardSettings()
-        settings.pendingCursorEntriesPerConnection = 1
+        settings.connections.pendingCursorEntries = 1
         let name = "$other/private-a"
         let answers = [name, nil].map { existing in
             let (bench, client) = bench(with: existing, settings: settings)

@@ -11,7 +11,7 @@ struct ManyTopicsTests {
 
     init() {
         var settings = ShardSettings()
-        settings.topicsPerTurn = Self.perTurn
+        settings.topics.perTurn = Self.perTurn
         bench = Bench(settings: settings)
         for number in 0..<Self.count {
             bench.create(Self.name(number))

@@ -105,7 +105,7 @@ struct PresenceTests {
     @Test("is refused for a wildcard, to who may not read, and beyond its limits")
     func refusals() {
         let bench = bench {
-            $0.presences = 2; $0.presencesPerConnection = 1
+            $0.presence.perLoop = 2; $0.presence.perConnection = 1
         }
         bench.create("hall")
         bench.create("secret", mask: PermissionMask(rawValue: 0)!)
@@ -135,7 +135,7 @@ struct PresenceTests {
 
     @Test("tells only how many there are, once a second, where there are too many to tell of each")
     func crowd() {
-        let bench = bench { $0.listedMembers = 3 }
+        let bench = bench { $0.presence.listedMembers = 3 }
         let client = join(bench, 0)
         bench.tellPresence((1...2).map { member("x\($0)") })
         #expect(bench.lines(client) == ["joined room x1", "joined room x2"])
@@ -202,7 +202,7 @@ struct PresenceTests {
 
     @Test("keeps a reserve for other users when one user has reached the loop's limit")
     func reserve() {
-        let bench = bench { $0.presences = 20 }
+        let bench = bench { $0.presence.perLoop = 20 }
         for index in UInt32(0)..<20 { _ = join(bench, index) }
         var admitted: [String] = []
         for (index, user) in ["alice", "b", "b", "c", "d", "e", "f", "g"].enumerated() {

@@ -102,7 +102,7 @@ struct PublishingTests {
     @Test("past the requests that may wait is refused until one is settled")
     func pending() {
         var settings = ShardSettings()
-        settings.pendingRequestsPerConnection = 1
+        settings.connections.pendingRequests = 1
         let bench = Bench(settings: settings)
         bench.create("t")
         let client = bench.open(0)

@@ -103,7 +103,7 @@ struct QueryingTests {
     @Test("ends the queries of an id when the client asks for it, also one that has not begun")
     func cancelling() {
         var settings = ShardSettings()
-        settings.queriesPerConnection = 1
+        settings.queries.perConnection = 1
         let bench = Bench(settings: settings)
         bench.create("orders")
         let client = bench.open(0)
@@ -123,8 +123,8 @@ struct QueryingTests {
     @Test("runs a few queries of a connection at once, lets some wait, and refuses the rest")
     func turns() {
         var settings = ShardSettings()
-        settings.queriesPerConnection = 2
-        settings.waitingQueriesPerConnection = 1
+        settings.queries.perConnection = 2
+        settings.queries.waitingPerConnection = 1
         let bench = Bench(settings: settings)
         bench.create("orders")
         let client = bench.open(0)
@@ -141,8 +141,8 @@ struct QueryingTests {
     @Test("refuses queries that would wait with more bytes than may, and takes one of any size")
     func waitingBytes() {
         var settings = ShardSettings()
-        settings.queriesPerConnection = 1
-        settings.waitingQueryBytesPerConnection = 100
+        settings.queries.perConnection = 1
+        settings.queries.waitingBytesPerConnection = 100
         let bench = Bench(settings: settings)
         bench.create("orders")
         let client = bench.open(0)
@@ -203,7 +203,7 @@ struct QueryingTests {
     @Test("starts a queued query after a running one has lost its topic")
     func afterRevocation() {
         var settings = ShardSettings()
-        settings.queriesPerConnection = 1
+        settings.queries.perConnection = 1
         let bench = Bench(settings: settings)
         for name in ["orders", "news"] { bench.create(name) }
         let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
@@ -217,7 +217,7 @@ struct QueryingTests {
     @Test("survives a change of permissions that ends a query while the client cancels it")
     func revocationWhileCancelling() {
         var settings = ShardSettings()
-        settings.queriesPerConnection = 2
+        settings.queries.perConnection = 2
         let bench = Bench(settings: settings)
         for name in ["news", "orders"] { bench.create(name) }
         let guest = bench.open(1, Principal(user: "bob", roles: ["user"]))

@@ -17,11 +17,11 @@ struct ReadingTurnTests {
         _ = bench.lines(client)
         let wanted = 1_000
         for number in 0..<wanted { bench.send(number % 2 == 0 ? history : .row(topic("rows"), key: "a"), from: client) }
-        #expect(bench.reads.count == ShardSettings().catchUpsPerConnection)
+        #expect(bench.reads.count == ShardSettings().reads.perConnection)
         bench.congest(client)
         while !bench.reads.isEmpty { bench.answerRead() }
         let answered = bench.lines(client).count
-        #expect(answered == ShardSettings().catchUpsPerConnection, "the others wait until it has read these")
+        #expect(answered == ShardSettings().reads.perConnection, "the others wait until it has read these")
         bench.drain(client)
         bench.settle()
         #expect(bench.lines(client).count == wanted - answered)
@@ -51,7 +51,7 @@ struct ReadingTurnTests {
     @Test("is looked for among the names of topics a part at a time, and others have their turn in between")
     func lists() {
         var settings = ShardSettings()
-        settings.namesPerTurn = 100
+        settings.topics.namesPerTurn = 100
         let bench = Bench(settings: settings)
         let names = (1_000..<1_950).map { "t\($0)" }
         for name in names { bench.create(name) }
@@ -81,7 +81,7 @@ struct ReadingTurnTests {
     @Test("may begin at places in topics that are not known yet, but the node remembers so many of them only")
     func places() {
         var settings = ShardSettings()
-        settings.pendingCursorEntriesPerConnection = 10
+        settings.connections.pendingCursorEntries = 10
         let bench = Bench(settings: settings)
         let client = bench.open(0)
         _ = bench.lines(client)

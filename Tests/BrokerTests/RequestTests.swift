@@ -225,7 +225,7 @@ struct RequestTests {
 
     @Test("go to another responder when one is not there or has too much to do, and are refused when all have")
     func turnedDown() {
-        let bench = bench { $0.openRequestsPerConnection = 1 }
+        let bench = bench { $0.requests.openPerConnection = 1 }
         let responder = respond(bench, 0)
         bench.tellPresence([address("far").set])
         let client = bench.open(1)
@@ -334,8 +334,8 @@ struct RequestTests {
     @Test("are bounded by connection, by bytes of the answer, and by what a slow requester has not read")
     func bounds() {
         let bench = bench {
-            $0.requestsPerConnection = 2
-            $0.replyBytes = 4
+            $0.requests.perConnection = 2
+            $0.requests.replyBytes = 4
         }
         let responder = respond(bench, 0)
         let client = bench.open(1)

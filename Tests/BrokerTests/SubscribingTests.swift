@@ -202,7 +202,7 @@ struct SubscribingTests {
     @Test("is bounded in number, and says the bound")
     func limit() {
         var settings = ShardSettings()
-        settings.subscriptionsPerConnection = 2
+        settings.connections.subscriptions = 2
         let bench = Bench(settings: settings)
         for name in ["a", "b", "c"] { bench.create(name) }
         let client = bench.open(0)
@@ -341,7 +341,7 @@ struct WildcardTests {
     @Test("counts once towards the connection's limit, however many topics it matches")
     func limit() {
         var settings = ShardSettings()
-        settings.subscriptionsPerConnection = 2
+        settings.connections.subscriptions = 2
         let bench = Bench(settings: settings)
         for name in ["a", "b", "c"] { bench.create(name) }
         let client = bench.open(0)

@@ -110,10 +110,10 @@ private final class Crowd {
     init(size: Int) {
         self.size = size
         var settings = ShardSettings()
-        settings.presences = .max
-        settings.presencesPerConnection = .max
-        settings.requestsPerConnection = .max
-        settings.pendingRequestsPerConnection = .max
+        settings.presence.perLoop = .max
+        settings.presence.perConnection = .max
+        settings.requests.perConnection = .max
+        settings.connections.pendingRequests = .max
         bench = Bench(settings: settings)
         client = bench.open(0)
         waiting = bench.open(1)

@@ -17,7 +17,7 @@ package final class Authorizer {
         case .authenticate:
             // An unauthenticated client can have only one token checked at a time.
             let limit =
-                context.sessions[sessionIndex].isUnauthenticated ? 1 : context.settings.pendingRequestsPerConnection
+                context.sessions[sessionIndex].isUnauthenticated ? 1 : context.settings.connections.pendingRequests
             return context.sessions[sessionIndex].pendingCount < limit ? nil : .rateLimited
         default: return admitRequest(sessionIndex, at: now)
         }
@@ -25,10 +25,10 @@ package final class Authorizer {
 
     /// Returns a refusal if the session has too many or too large pending requests, or no valid authentication.
     func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
-        if context.sessions[sessionIndex].pendingCount >= context.settings.pendingRequestsPerConnection {
+        if context.sessions[sessionIndex].pendingCount >= context.settings.connections.pendingRequests {
             return .rateLimited
         }
-        if context.sessions[sessionIndex].pendingBytes >= context.settings.pendingBytesPerConnection {
+        if context.sessions[sessionIndex].pendingBytes >= context.settings.connections.pendingBytes {
             return .rateLimited
         }
         if context.sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }

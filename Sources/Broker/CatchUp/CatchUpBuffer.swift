@@ -33,7 +33,7 @@ package struct CatchUpBuffer {
         guard hasReaders else { return }
         messages.append(item)
         bytes += item.record.payloadCount
-        while messages.count > settings.recentMessages || bytes > settings.recentBytes,
+        while messages.count > settings.reads.recentMessages || bytes > settings.reads.recentBytes,
             let oldest = messages.popFirst()
         {
             bytes -= oldest.record.payloadCount

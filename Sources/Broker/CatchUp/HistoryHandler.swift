@@ -16,9 +16,9 @@ final class HistoryHandler {
         _ history: Command.History, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = context.sessions[sessionIndex].connection
-        guard (1...context.settings.historyMessages).contains(history.limit) else {
+        guard (1...context.settings.reads.historyMessages).contains(history.limit) else {
             let refusal = Refusal.invalidMessage(
-                "\"limit\" is \(history.limit); it must be 1 to \(context.settings.historyMessages)")
+                "\"limit\" is \(history.limit); it must be 1 to \(context.settings.reads.historyMessages)")
             return turn.refuse(refusal, connection, reference)
         }
         guard history.before == nil || history.since == nil else {
@@ -32,7 +32,7 @@ final class HistoryHandler {
         let read = TopicRead(
             topic: history.topic, generation: context.topics[topic].definition.generation,
             mode: .history(since: history.since, until: history.until, before: history.before),
-            messageLimit: history.limit, byteLimit: context.settings.historyBytes)
+            messageLimit: history.limit, byteLimit: context.settings.reads.historyBytes)
         let purpose = ReadPurpose.history(
             connection, reference, history.topic, generation: read.generation, rowsOnly: history.rowsOnly)
         reads.answer(reference, by: read, for: purpose, sessionIndex, &turn)
@@ -51,7 +51,7 @@ final class HistoryHandler {
         context.deliverPending(&turn)
         let read = TopicRead(
             topic: name, generation: definition.generation, mode: .row(key, through: context.topics.deliveredThrough),
-            messageLimit: 1, byteLimit: context.settings.historyBytes)
+            messageLimit: 1, byteLimit: context.settings.reads.historyBytes)
         let purpose = ReadPurpose.row(connection, reference, name, generation: read.generation, key: key)
         reads.answer(reference, by: read, for: purpose, sessionIndex, &turn)
     }

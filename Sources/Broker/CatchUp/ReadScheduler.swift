@@ -21,7 +21,7 @@ final class ReadScheduler {
     /// Starts queued reads, up to the limit of concurrent reads.
     func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         while !context.sessions[sessionIndex].isCongested,
-            let job = context.sessions[sessionIndex].reads.dequeue(limit: context.settings.catchUpsPerConnection)
+            let job = context.sessions[sessionIndex].reads.dequeue(limit: context.settings.reads.perConnection)
         { guard starter?.start(job, sessionIndex, &turn) == true else { return } }
     }
 
@@ -61,15 +61,15 @@ final class ReadScheduler {
         context.sessions[sessionIndex].reads.readStarted()
         context.counters[.pages] += 1
         var read = TopicRead(
-            topic: name, generation: generation, mode: mode, messageLimit: context.settings.pageMessages,
-            byteLimit: context.settings.pageBytes)
+            topic: name, generation: generation, mode: mode, messageLimit: context.settings.reads.pageMessages,
+            byteLimit: context.settings.reads.pageBytes)
         if let topic = context.topics[name], topic.isNumbered { read.numberedHeads = topic.heads }
         turn.emit(.read(id, read))
         return id
     }
 
-    /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads run at once per connection.
-    /// This bounds the memory used for replies if a client sends many requests or reads slowly.
+    /// Queues a read for a request. At most ``ShardSettings/ReadSettings/perConnection`` reads run at once per
+    /// connection. This bounds the memory used for replies if a client sends many requests or reads slowly.
     func answer(
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn

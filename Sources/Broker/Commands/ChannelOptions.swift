@@ -49,7 +49,7 @@ package struct TopicDefaults: Sendable {
 /// The name and the initial state that other clients see for a subscriber who is present in a topic.
 package struct MemberIdentity: Equatable, Sendable {
     package let user: String
-    /// One JSON value, or empty for none. At most ``ShardSettings/presenceStateBytes``.
+    /// One JSON value, or empty for none. At most ``ShardSettings/PresenceSettings/stateBytes``.
     package let state: [UInt8]
 
     package init(user: String, state: [UInt8]) {
@@ -73,7 +73,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// The limit ``ShardSettings/listedMembers`` does not apply: the subscriber gets these events and the member list
-    /// however many members the topic has.
+    /// The limit ``ShardSettings/PresenceSettings/listedMembers`` does not apply: the subscriber gets these events and
+    /// the member list however many members the topic has.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

@@ -227,7 +227,7 @@ final class ConsumerHandler {
         }
         if let running { return suspendIfOverLimit(running, &turn) }
         if memoryLimiter.staysSuspended(key) {
-            return turn.schedule(.consumerGroup(key), at: turn.now.monotonic + context.settings.groupRetry)
+            return turn.schedule(.consumerGroup(key), at: turn.now.monotonic + context.settings.groups.retryDelay)
         }
         // A group does not expire. The directory ends it when no consumer is subscribed to it.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)

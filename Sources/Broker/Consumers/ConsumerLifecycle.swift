@@ -147,7 +147,7 @@ final class ConsumerLifecycle {
         consumer.reader.stop(&context.topics)
         consumer.steps = []
         for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
-        consumers.remove(consumer, reopenDispatcherAfter: context.settings.groupRetry, &turn)
+        consumers.remove(consumer, reopenDispatcherAfter: context.settings.groups.retryDelay, &turn)
     }
 
     func evict(_ consumer: Consumer, _ turn: inout Turn) {
@@ -254,7 +254,7 @@ final class ConsumerLifecycle {
             } else if id.group != nil { context.access.wildcardGroupRefusal(id.filter, for: principal) } else {
                 context.access.wildcardRefusal(id.filter, for: principal)
             }
-        let limit = context.settings.subscriptionsPerConnection - context.sessions[sessionIndex].subscriptions.count
+        let limit = context.settings.connections.subscriptions - context.sessions[sessionIndex].subscriptions.count
         return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
     }
@@ -317,7 +317,7 @@ final class ConsumerLifecycle {
     /// Runs a consumer's queued steps. Stops when a step must wait, or when the work limit for one iteration of the
     /// event loop is reached.
     func runSteps(of consumer: Consumer, _ turn: inout Turn) {
-        var budget = context.settings.topicsPerTurn
+        var budget = context.settings.topics.perTurn
         while budget > 0, let step = consumer.steps.popFirst() {
             switch step {
             case .scan(let filter, let scan, let last):
@@ -351,7 +351,7 @@ final class ConsumerLifecycle {
     /// Starts a closing consumer's pending subscriptions, up to the work limit of one event loop iteration. This is for
     /// clients that subscribe and then disconnect without waiting for the reply.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
-        var budget = context.settings.namesPerTurn
+        var budget = context.settings.topics.namesPerTurn
         for step in consumer.steps where budget > 0 {
             if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }
             guard case .scan(let filter, .start, let last) = step else { continue }

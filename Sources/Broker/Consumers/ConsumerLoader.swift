@@ -130,7 +130,7 @@ final class ConsumerLoader {
         let partition: Partition? = if case .deliveries(let wanted) = purpose { wanted.first?.partition } else { nil }
         let read = TopicRead(
             topic: context.topics[topic].name, generation: context.topics[topic].definition.generation, mode: mode,
-            messageLimit: limit, byteLimit: context.settings.pageBytes, partition: partition)
+            messageLimit: limit, byteLimit: context.settings.reads.pageBytes, partition: partition)
         turn.emit(.read(id, read))
     }
 
@@ -183,6 +183,6 @@ final class ConsumerLoader {
 
     func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, in dispatcher: Consumer, _ turn: inout Turn) {
         guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed) == true else { return }
-        turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + context.settings.groupRetry)
+        turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + context.settings.groups.retryDelay)
     }
 }

@@ -36,7 +36,7 @@ final class ConsumerSender {
             return
         }
         let timeout = consumer.window.nextTimeout
-        var budget = context.settings.topicsPerTurn
+        var budget = context.settings.topics.perTurn
         var hasResumed: Bool
         // Topics that have been waiting for a free group member go first. Otherwise, a busy topic could keep every
         // member full, and the waiting topics would starve.
@@ -246,7 +246,7 @@ final class ConsumerSender {
         } else if let member {
             dispatcher.window.requeue(number, wasDeclined: true)
             consumers.groups[dispatcher.key]?.pause(member)
-            dispatcher.retry(after: context.settings.groupPause, &turn)
+            dispatcher.retry(after: context.settings.groups.pause, &turn)
         }
         serve(dispatcher, &turn)
     }
@@ -273,7 +273,9 @@ final class ConsumerSender {
 
     func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {
         guard let consumer = consumers[id], let purpose = consumer.reader.readEnded(read) else { return }
-        guard case .success(let page) = result else { return consumer.retry(after: context.settings.groupRetry, &turn) }
+        guard case .success(let page) = result else {
+            return consumer.retry(after: context.settings.groups.retryDelay, &turn)
+        }
         switch purpose {
         case .backlog(let name):
             // If the window has filled up in the meantime, the page is read again later.

@@ -84,8 +84,8 @@ final class GroupMemberHandler {
         }
     }
 
-    /// Returns a delivery to its group, which pauses the member for ``ShardSettings/groupPause``. This does not count
-    /// as a delivery attempt.
+    /// Returns a delivery to its group, which pauses the member for ``ShardSettings/GroupSettings/pause``. This does
+    /// not count as a delivery attempt.
     private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         switch delivery {
         case .queueGroup(let work):

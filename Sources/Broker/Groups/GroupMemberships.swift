@@ -49,9 +49,9 @@ package struct GroupMemberships {
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.groups[topic] != nil { return nil }
-        let limit = settings.presencesPerConnection
+        let limit = settings.presence.perConnection
         guard (clients[connection]?.groups.count ?? 0) < limit else { return .presenceLimit(limit) }
-        return announced < settings.presences ? nil : .presenceLimit(settings.presences)
+        return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
     /// Announces a connection as a group member. It receives no messages until its subscription is active.
@@ -111,7 +111,8 @@ package struct GroupMemberships {
         else {
             return false
         }
-        return membership.isLive && membership.key == work.key && client.work.count < settings.openRequestsPerConnection
+        return membership.isLive && membership.key == work.key
+            && client.work.count < settings.requests.openPerConnection
     }
 
     /// Makes this loop decline all further group messages for a connection. Returns true if the connection has nothing

@@ -63,7 +63,7 @@ package struct GroupRecords {
     /// out old ones. Returns true if it is time to look for old records that must be written again.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
-        guard known.recordCount % (settings.groupRefresh / 10) == 0 else { return false }
+        guard known.recordCount % (settings.groups.refreshInterval / 10) == 0 else { return false }
         isRenewalDue = true
         return true
     }
@@ -128,7 +128,7 @@ package struct GroupRecords {
     /// message expires sooner, unless the topic's owner created it.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
-        return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
+        return record.isUnused && record.user != owner ? settings.groups.unusedLifetime : settings.groups.lifetime
     }
 
     // MARK: Renewals
@@ -146,7 +146,7 @@ package struct GroupRecords {
     /// - Returns: when the check is due; nil if one was scheduled already.
     mutating func scheduleRenewals(at now: MonotonicTime) -> MonotonicTime? {
         guard renewalsAt == .distantFuture else { return nil }
-        renewalsAt = now + settings.unusedGroupMemory / 4
+        renewalsAt = now + settings.groups.unusedLifetime / 4
         return renewalsAt
     }
 
@@ -172,7 +172,7 @@ package struct GroupRecords {
             let hasMembers = members[key] != nil
             if hasMembers { known[key]!.lastUsed = now.monotonic }
             let isCrowdedOut =
-                known.recordCount - group.mark > settings.groupRefresh
+                known.recordCount - group.mark > settings.groups.refreshInterval
                 && now.monotonic - known[key]!.lastUsed < lifetime(of: group.record, topics)
             return isCrowdedOut || hasMembers && needsRenewal(group, at: now.wall, topics)
         }
@@ -204,7 +204,7 @@ struct GroupRecordReader {
                 TopicRead(
                     topic: GroupRecord.topic, generation: generation,
                     mode: .following(cursor: cursor, after: after, through: topics.deliveredThrough),
-                    messageLimit: settings.pageMessages, byteLimit: settings.pageBytes)))
+                    messageLimit: settings.reads.pageMessages, byteLimit: settings.reads.pageBytes)))
     }
 
     /// Notes that the requested page has arrived, or that the read has failed.

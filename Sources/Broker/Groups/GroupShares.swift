@@ -7,8 +7,8 @@ import Model
 /// acknowledgements, one live node takes over each orphaned partition.
 ///
 /// Each node computes the takeover from its own list of live nodes, so the lists must agree. The nodes therefore wait
-/// until no node has started or stopped for ``ShardSettings/takeoverDelay``. They wait at most
-/// ``ShardSettings/takeoverTimeout``.
+/// until no node has started or stopped for ``ShardSettings/GroupSettings/takeoverDelay``. They wait at most
+/// ``ShardSettings/GroupSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
@@ -32,7 +32,9 @@ package struct GroupShares {
 
     package init(own: Origin, settings: ShardSettings) {
         self.own = own
-        (delay, timeout, firstDelay) = (settings.takeoverDelay, settings.takeoverTimeout, settings.firstTakeover)
+        (delay, timeout, firstDelay) = (
+            settings.groups.takeoverDelay, settings.groups.takeoverTimeout, settings.groups.firstTakeover
+        )
     }
 
     /// Schedules the first assignment after startup. The delay gives this node time to discover its peers.

@@ -43,18 +43,18 @@ struct KnownGroups {
 
     /// Whether there is room for a group that another node has created. This check allows more groups than the
     /// configured limit, because during a network partition each side can create groups up to that limit.
-    func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
+    func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups.limit }
 
     /// Checks the limits on creating a group in a topic. Returns a refusal if the user has reached one.
     func refusal(
         of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, within settings: ShardSettings
     ) -> Refusal? {
         let (ofTopic, own) = (keys(of: topic).count, count(of: user, in: topic))
-        guard Self.hasRoom(settings.groupsPerTopic, all: ofTopic, own: own, isManager) else {
+        guard Self.hasRoom(settings.groups.perTopic, all: ofTopic, own: own, isManager) else {
             return .groupLimit(topic, own: own, all: ofTopic)
         }
         let ownOfAll = count(of: user)
-        guard Self.hasRoom(settings.groups, all: count, own: ownOfAll, isAdmin) else {
+        guard Self.hasRoom(settings.groups.limit, all: count, own: ownOfAll, isAdmin) else {
             return .groupLimit(nil, own: ownOfAll, all: count)
         }
         return nil

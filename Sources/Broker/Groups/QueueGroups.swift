@@ -104,7 +104,7 @@ package struct QueueGroups {
         }
         // A group expires unless its record is rewritten regularly. Now that the group has a member, check soon whether
         // a rewrite is due.
-        if key.acknowledges { wake(at: turn.now.monotonic + settings.groupRetry, &turn) }
+        if key.acknowledges { wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn) }
         dispatch(key, &topics, &turn)
     }
 
@@ -171,7 +171,7 @@ package struct QueueGroups {
         }
     }
 
-    private var waitingLimits: (messages: Int, bytes: Int) { (settings.groupWaiting, settings.groupWaitingBytes) }
+    private var waitingLimits: (messages: Int, bytes: Int) { (settings.groups.waiting, settings.groups.waitingBytes) }
 
     private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
@@ -217,7 +217,8 @@ package struct QueueGroups {
                         id,
                         TopicRead(
                             topic: key.topic, generation: dispatcher.generation, mode: mode,
-                            messageLimit: settings.groupWaiting, byteLimit: settings.pageBytes, isForGroup: true)))
+                            messageLimit: settings.groups.waiting, byteLimit: settings.reads.pageBytes, isForGroup: true
+                        )))
             }
             for item in recent {
                 if let message = item.record.message { enqueue(item, message, of: key, &turn) }
@@ -235,9 +236,9 @@ package struct QueueGroups {
         guard dispatchers[key]?.read == id else { return }
         dispatchers[key]!.read = nil
         guard case .success(let page) = result else {
-            // Retry the read in the next round of scheduled work, which runs after `groupRetry` at the latest.
+            // Retry the read in the next round of scheduled work, which runs after `retryDelay` at the latest.
             groupsWithWork.insert(key)
-            return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
+            return wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
         }
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
@@ -254,7 +255,7 @@ package struct QueueGroups {
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
-        guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
+        guard deadLetters.count < settings.groups.waiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
         }
@@ -263,7 +264,7 @@ package struct QueueGroups {
                 noteProgress(of: key, &turn)
                 continue
             }
-            let limits = (messages: settings.groupWindow, bytes: settings.groupWindowBytes)
+            let limits = (messages: settings.groups.window, bytes: settings.groups.windowBytes)
             guard
                 let address = dispatchers[key]!.chooseMember(
                     for: work, within: limits, avoiding: unreachable, at: turn.now.monotonic)
@@ -317,7 +318,7 @@ package struct QueueGroups {
         var work = given
         work.attempts -= 1
         dispatchers[key]!.putBack(work)
-        dispatchers[key]!.pause(session, until: turn.now.monotonic + settings.groupPause)
+        dispatchers[key]!.pause(session, until: turn.now.monotonic + settings.groups.pause)
         dispatch(key, &topics, &turn)
     }
 
@@ -366,7 +367,7 @@ package struct QueueGroups {
         }
         var work = work
         work.trouble = trouble
-        if work.attempts < settings.groupAttempts {
+        if work.attempts < settings.groups.attempts {
             dispatchers[key]!.putBack(work)
         } else {
             // The group's progress cannot move past this message until it has been written to the dead-letter topic.
@@ -378,10 +379,10 @@ package struct QueueGroups {
     /// Schedules an acknowledgement to be sent again, because it did not reach the dispatching node. Does nothing if
     /// that node is gone.
     package mutating func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
-        guard acknowledgementsToResend.count < settings.groupAcknowledgementRetries, shares.hasSeenLately(id.origin)
+        guard acknowledgementsToResend.count < settings.groups.acknowledgementRetries, shares.hasSeenLately(id.origin)
         else { return }
         acknowledgementsToResend.append((id, session))
-        wake(at: turn.now.monotonic + settings.groupRetry, &turn)
+        wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
     }
 
     // MARK: Rounds
@@ -396,7 +397,7 @@ package struct QueueGroups {
         guard key.acknowledges, dispatchers[key] != nil else { return }
         changed.insert(key)
         guard recordsAt == .distantFuture else { return }
-        recordsAt = turn.now.monotonic + settings.groupRecordDelay
+        recordsAt = turn.now.monotonic + settings.groups.recordDelay
         wake(at: recordsAt, &turn)
     }
 
@@ -418,7 +419,7 @@ package struct QueueGroups {
         for key in waiting { dispatch(key, &topics, &turn) }
         var next = min(shares.dueAt, recordsAt)
         if !deadLetters.isEmpty || reader.isStopped {
-            next = min(next, turn.now.monotonic + settings.groupRetry)
+            next = min(next, turn.now.monotonic + settings.groups.retryDelay)
         }
         if !dispatchers.isEmpty { next = min(next, records.renewalsAt) }
         if next < .distantFuture { wake(at: max(next, turn.now.monotonic + .milliseconds(20)), &turn) }
@@ -545,7 +546,7 @@ package struct QueueGroups {
         guard !reader.isFinished else { return }
         guard case .success(let page) = result else {
             guard topics.index(of: GroupRecord.topic) != nil else { return recordsAreRead(&topics, &turn) }
-            return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
+            return wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
         }
         for item in page.messages {
             if let message = item.record.message { merge(item, message, &topics, &turn) }

@@ -7,8 +7,8 @@ import Model
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start
-    /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. Pass 0 to get only the
-    /// start position.
+    /// The maximum number of messages to return, capped at ``ShardSettings/ReadSettings/historyMessages``. Pass 0 to
+    /// get only the start position.
     package var limit: Int
     /// Whether to return the messages before the start position, rather than those after it. Either way, the reply
     /// lists the messages in ascending order.

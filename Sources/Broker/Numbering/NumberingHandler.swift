@@ -54,7 +54,8 @@ final class NumberingHandler {
         var read = TopicRead(
             topic: topic.name, generation: topic.definition.generation,
             mode: .numbered(NumberedRead(start: start, isBackward: isBackward, through: topic.lastSequence)),
-            messageLimit: min(max(0, limit), context.settings.historyMessages), byteLimit: context.settings.historyBytes
+            messageLimit: min(max(0, limit), context.settings.reads.historyMessages),
+            byteLimit: context.settings.reads.historyBytes
         )
         read.numberedHeads = topic.heads
         return read
@@ -88,7 +89,7 @@ final class NumberingHandler {
     func sendOrderReports(_ turn: inout Turn) {
         reports.send(
             to: context.peers.reachable, from: context.location, context.topics,
-            renewing: context.settings.topicsPerTurn, &turn)
+            renewing: context.settings.topics.perTurn, &turn)
     }
 
     func route(_ message: NumberingMessage, _ turn: inout Turn) {

@@ -70,9 +70,9 @@ package struct Presence {
         }
         let own = members[connection]
         if options == .observer || own?[name] != nil { return nil }
-        let limit = settings.presencesPerConnection
+        let limit = settings.presence.perConnection
         guard own?.count ?? 0 < limit else { return .presenceLimit(limit) }
-        return announced < settings.presences ? nil : .presenceLimit(settings.presences)
+        return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
     /// Applies the presence options of a subscription that has just become active. If it replaces a subscription to the
@@ -147,9 +147,9 @@ package struct Presence {
                 "you are not a member of \"\(name)\": subscribe to it with \"presence\": true first")
             return turn.refuse(refusal, participant.connection, reference)
         }
-        guard state.count <= settings.presenceStateBytes else {
+        guard state.count <= settings.presence.stateBytes else {
             let refusal = Refusal.invalidMessage(
-                "\"state\" has \(state.count) bytes; it may have at most \(settings.presenceStateBytes)")
+                "\"state\" has \(state.count) bytes; it may have at most \(settings.presence.stateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
         // Setting the first state counts as part of joining, so the rate limit does not apply to it.
@@ -207,7 +207,7 @@ package struct Presence {
         guard let generation = event.entry.generation else { return }
         let name = event.key.scope.topic
         var candidates = occupancy.userObservers(of: event).map(Array.init) ?? []
-        if event.count <= settings.listedMembers, let observers = observers[name] { candidates += observers }
+        if event.count <= settings.presence.listedMembers, let observers = observers[name] { candidates += observers }
         for connection in candidates where earlierObservers.contains(connection, of: name, generation: generation) {
             turn.emit(.notify(connection, .presence(event)))
         }
@@ -223,9 +223,9 @@ package struct Presence {
     private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
         guard let observers = observers[name] else { return }
-        guard event.count <= settings.listedMembers else {
+        guard event.count <= settings.presence.listedMembers else {
             if owedCounts.updateValue(event.count, forKey: name) == nil {
-                turn.schedule(.presenceCount(name), at: turn.now.monotonic + settings.presenceCountDelay)
+                turn.schedule(.presenceCount(name), at: turn.now.monotonic + settings.presence.countDelay)
             }
             return
         }
@@ -330,7 +330,8 @@ package struct Presence {
         if own[name] == nil {
             let (rate, now) = (Self.typingRate, turn.now.monotonic)
             let full = TokenBucket(burst: rate.burst, perSecond: rate.perSecond, at: now)
-            guard own.count < settings.typingsPerConnection, typingStarts[connection, default: full].tryAcquire(at: now)
+            guard own.count < settings.presence.typingsPerConnection,
+                typingStarts[connection, default: full].tryAcquire(at: now)
             else { return false }
         }
         typists[connection, default: Typist(session: session)].topics[name] = turn.now.monotonic
@@ -338,7 +339,7 @@ package struct Presence {
         typistsOfTopics[name].append(connection)
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: state, generation: generation)
         turn.emit(.announce([.set(PresenceKey(.typing, in: name, connection: session), entry)]))
-        turn.schedule(.typing(connection, name), at: turn.now.monotonic + settings.typingLimit)
+        turn.schedule(.typing(connection, name), at: turn.now.monotonic + settings.presence.typingLimit)
         return true
     }
 
@@ -352,11 +353,11 @@ package struct Presence {
         turn.emit(.announce([.remove(PresenceKey(.typing, in: name, connection: typist.session))]))
     }
 
-    /// Clears the typing indicator if ``ShardSettings/typingLimit`` has passed since the user's last typing
-    /// notification.
+    /// Clears the typing indicator if ``ShardSettings/PresenceSettings/typingLimit`` has passed since the user's last
+    /// typing notification.
     package mutating func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
         guard let last = typists[connection]?.topics[name] else { return }
-        let end = last + settings.typingLimit
+        let end = last + settings.presence.typingLimit
         guard end <= turn.now.monotonic else { return turn.schedule(.typing(connection, name), at: end) }
         stopTyping(name, connection, &turn)
     }

@@ -94,7 +94,8 @@ final class PresenceHandler {
         context.sessions[sessionIndex].reads.readStarted()
         let options = context.sessions[sessionIndex].subscriptions[TopicFilter(name)]?.occupancy ?? []
         let limit =
-            options.contains(.observesUsers) ? context.settings.listedMembersOfUsers : context.settings.listedMembers
+            options.contains(.observesUsers)
+            ? context.settings.presence.listedMembersOfUsers : context.settings.presence.listedMembers
         turn.emit(.presence(id, name, limit: limit))
     }
 
@@ -221,8 +222,8 @@ final class PresenceHandler {
         presence.stopTyping(name, connection, &turn)
     }
 
-    /// Clears the typing indicator if ``ShardSettings/typingLimit`` has passed since the user's last typing
-    /// notification.
+    /// Clears the typing indicator if ``ShardSettings/PresenceSettings/typingLimit`` has passed since the user's last
+    /// typing notification.
     func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
         presence.typingIsDue(connection, name, &turn)
     }

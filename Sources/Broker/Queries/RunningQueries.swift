@@ -45,17 +45,18 @@ package struct RunningQueries {
     ) throws(Refusal) {
         let waiting = clients[connection]?.waiting ?? []
         let bytes = waiting.reduce(query.size) { $0 + $1.query.size }
-        guard waiting.count < settings.waitingQueriesPerConnection,
-            waiting.isEmpty || bytes <= settings.waitingQueryBytesPerConnection
+        guard waiting.count < settings.queries.waitingPerConnection,
+            waiting.isEmpty || bytes <= settings.queries.waitingBytesPerConnection
         else {
-            throw .queryQueueLimit(settings.waitingQueriesPerConnection, bytes: settings.waitingQueryBytesPerConnection)
+            throw .queryQueueLimit(
+                settings.queries.waitingPerConnection, bytes: settings.queries.waitingBytesPerConnection)
         }
         clients[connection, default: Client()].waiting.append((reference, query))
     }
 
     /// Removes and returns the next query of a connection if it can run now.
     package mutating func next(for connection: ConnectionID) -> Waiting? {
-        guard let client = clients[connection], client.running.count < settings.queriesPerConnection,
+        guard let client = clients[connection], client.running.count < settings.queries.perConnection,
             !client.waiting.isEmpty, !pausedConnections.contains(connection)
         else { return nil }
         defer { forgetIdle(connection) }

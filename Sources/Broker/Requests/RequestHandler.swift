@@ -83,9 +83,11 @@ final class RequestHandler {
     }
 
     /// Fails the pending requests whose responders are on `node`, once the node has been unreachable for
-    /// ``ShardSettings/cutOffLimit``.
+    /// ``ShardSettings/RequestSettings/cutOffLimit``.
     func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
-        guard context.peers.unreachable.contains(node, for: context.settings.cutOffLimit, at: turn.now.monotonic) else {
+        guard
+            context.peers.unreachable.contains(node, for: context.settings.requests.cutOffLimit, at: turn.now.monotonic)
+        else {
             return
         }
         requests.cutOff(node, &context.sessions, &turn)

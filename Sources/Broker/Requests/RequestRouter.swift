@@ -48,7 +48,7 @@ package struct RequestRouter {
     package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
         self.location = location
-        quota = RequestQuota(count: settings.requests, bytes: settings.requestBytes)
+        quota = RequestQuota(count: settings.requests.perLoop, bytes: settings.requests.bytesPerLoop)
     }
 
     package var announcedCount: Int { counts.total }
@@ -65,13 +65,13 @@ package struct RequestRouter {
 
     /// Checks a new request against the limits. Returns the error for the client, or nil if the request is allowed.
     package func refusal(of command: Command.Ask, from connection: ConnectionID, user: String) -> Refusal? {
-        guard command.timeout > .zero, command.timeout <= settings.longestRequest else {
+        guard command.timeout > .zero, command.timeout <= settings.requests.longestTimeout else {
             return .invalidMessage(
                 "\"timeout\" is \(command.timeout.milliseconds); it must be 1 to "
-                    + "\(settings.longestRequest.milliseconds) milliseconds")
+                    + "\(settings.requests.longestTimeout.milliseconds) milliseconds")
         }
-        guard clients[connection]?.asked.count ?? 0 < settings.requestsPerConnection else {
-            return .requestFailed(.tooMany(settings.requestsPerConnection))
+        guard clients[connection]?.asked.count ?? 0 < settings.requests.perConnection else {
+            return .requestFailed(.tooMany(settings.requests.perConnection))
         }
         return quota.admits(bytes: command.payload.count, from: user) ? nil : .requestFailed(.nodeBusy)
     }
@@ -193,14 +193,14 @@ package struct RequestRouter {
         }
         if !payload.isEmpty {
             let bytes = request.replyBytes + payload.count
-            guard bytes <= settings.replyBytes else {
-                return abort(id.number, .answerTooLong(settings.replyBytes), &sessions, &turn)
+            guard bytes <= settings.requests.replyBytes else {
+                return abort(id.number, .answerTooLong(settings.requests.replyBytes), &sessions, &turn)
             }
             if sessions[sessionIndex].isCongested {
                 clients[request.connection]!.unread.count += 1
                 clients[request.connection]!.unread.bytes += payload.count
                 let unread = clients[request.connection]!.unread
-                guard unread.count <= Self.unreadReplyLimit, unread.bytes <= settings.replyBytes else {
+                guard unread.count <= Self.unreadReplyLimit, unread.bytes <= settings.requests.replyBytes else {
                     return abort(id.number, .unread, &sessions, &turn)
                 }
             }
@@ -369,9 +369,9 @@ package struct RequestRouter {
     ///   topic.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.registrations[name] != nil { return nil }
-        let limit = settings.presencesPerConnection
+        let limit = settings.presence.perConnection
         guard (clients[connection]?.registrations.count ?? 0) < limit else { return .presenceLimit(limit) }
-        return announced < settings.presences ? nil : .presenceLimit(settings.presences)
+        return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
     /// Announces a connection as a responder for a topic. It gets no requests until its subscription is active.
@@ -422,7 +422,7 @@ package struct RequestRouter {
         guard request.permissions == nil || request.permissions == permissions else {
             return decline(request, .otherPermissions, &turn)
         }
-        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection
+        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.requests.openPerConnection
         else {
             return decline(request, .busy, &turn)
         }

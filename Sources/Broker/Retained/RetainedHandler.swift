@@ -71,7 +71,7 @@ final class RetainedHandler {
         let read = TopicRead(
             topic: table.name, generation: table.generation,
             mode: .row(name.text, through: context.topics.deliveredThrough), messageLimit: 1,
-            byteLimit: context.settings.pageBytes)
+            byteLimit: context.settings.reads.pageBytes)
         let id = turn.newRead(for: .retained(connection, lookup))
         context.sessions[sessionIndex].reads.readStarted()
         turn.emit(.read(id, read))
@@ -93,7 +93,7 @@ final class RetainedHandler {
             lookup.page.messages += rows.messages.compactMap(RetainedMessage.init(row:))
             let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
             let isFull =
-                bytes >= context.settings.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
+                bytes >= context.settings.reads.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
             if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
             // Finish this lookup before starting another. An unfinished lookup holds its messages in memory, so only a
             // few should be in progress at a time.

@@ -1,7 +1,7 @@
 import Model
 
 // Estimates of the memory that pending requests use, in bytes. They cover only the data whose size the client controls,
-// and count towards ``ShardSettings/pendingBytesPerConnection``.
+// and count towards ``ShardSettings/ConnectionSettings/pendingBytes``.
 
 extension RequestReference {
     var pendingBytes: Int { id?.count ?? 0 }
@@ -26,7 +26,7 @@ extension ConsumerSubscription.ID {
 
 extension Cursor {
     /// The estimated memory of the cursor's first 128 entries. Further entries have their own limit,
-    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
+    /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingBytes: Int { (entryCount - excessEntryCount) * 32 }
 }
 

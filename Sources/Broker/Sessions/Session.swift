@@ -15,7 +15,7 @@ package struct Session {
     /// The session's wildcard filters.
     var wildcards = SessionWildcards()
     /// The number of cursor entries that the node keeps for this session. It is limited by
-    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
+    /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
@@ -38,7 +38,7 @@ package struct Session {
     private var consumerRequests = (count: 0, bytes: 0)
     /// The number of start positions held by wildcard subscriptions that are being set up, one for each matching topic.
     /// A position counts twice while it waits to be read from the log. See
-    /// ``ShardSettings/pendingStartsPerConnection``.
+    /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
@@ -67,7 +67,7 @@ package struct Session {
     }
 
     /// The memory held by the session's pending requests, in bytes. It is limited by
-    /// ``ShardSettings/pendingBytesPerConnection``.
+    /// ``ShardSettings/ConnectionSettings/pendingBytes``.
     var pendingBytes: Int { heldBytes + reads.byteCount + consumerRequests.bytes }
 
     /// Adds a pending request's data to ``pendingBytes``.
@@ -118,11 +118,11 @@ package struct Session {
         /// here while its topic is unknown to this event loop, or while the session may not read the topic.
         var pendingCursors: [TopicName: Cursor] = [:]
         /// The number of entries in this subscription's `since` cursors, not counting the first 128 of each cursor.
-        /// They count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
+        /// They count towards ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
         var excessEntryCount = 0
 
         /// The number of cursor entries that this subscription adds to the session's total. The total is limited by
-        /// ``ShardSettings/pendingCursorEntriesPerConnection``.
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
         var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 

@@ -109,7 +109,9 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         let change = context.updatePeers(living, at: turn.now)
         numbering.renewReports(&turn)
-        for node in change.lost { turn.schedule(.cutOff(node), at: turn.now.monotonic + context.settings.cutOffLimit) }
+        for node in change.lost {
+            turn.schedule(.cutOff(node), at: turn.now.monotonic + context.settings.requests.cutOffLimit)
+        }
         groups.peersChanged(change, &turn)
         consumerHandler.peersChanged(&turn)
         if !change.recovered.isEmpty { consumerHandler.wakeDispatchers(&turn) }

@@ -66,7 +66,7 @@ extension Shard {
     /// The number of this loop's connections that receive each topic's messages. Topics without any are left out.
     package var subscriberCounts: [TopicName: UInt64] {
         context.topics.followerCounts.merging(
-            consumers.counts(among: context.topics, limit: context.settings.namesPerTurn), uniquingKeysWith: +)
+            consumers.counts(among: context.topics, limit: context.settings.topics.namesPerTurn), uniquingKeysWith: +)
     }
 
     /// How many subscriptions are live on this loop.

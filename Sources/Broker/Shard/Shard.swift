@@ -56,14 +56,16 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max
     ) {
-        precondition(settings.catchUpsPerConnection > 0, "a connection must be able to catch up")
-        precondition(settings.pageMessages > 0 && settings.historyMessages > 0, "a page must be able to hold a message")
+        precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
+        precondition(
+            settings.reads.pageMessages > 0 && settings.reads.historyMessages > 0,
+            "a page must be able to hold a message")
         agenda = Agenda(after: Self.firstNumber(at: location))
         context = ShardContext(
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
             deliveredThrough: deliveredThrough)
         consumers = Consumers()
-        let topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
+        let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)
         acknowledger = Acknowledger(context: context)
         reads = ReadScheduler(context: context, authorizer: authorizer)

@@ -88,10 +88,10 @@ package final class ShardContext {
     /// Returns a refusal if adding `entries` would exceed the connection's limit on cursor entries; nil otherwise.
     func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
         let count = sessions[sessionIndex].pendingCursorEntries + entries
-        guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
+        guard entries > 0, count > settings.connections.pendingCursorEntries else { return nil }
         return .invalidMessage(
             "the \"since\" cursors of this connection name \(count) topics and partitions that this node may not know; "
-                + "the limit is \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
+                + "the limit is \(settings.connections.pendingCursorEntries): unsubscribe from something first")
     }
 
     /// The session that holds a consumer; nil for a group's dispatcher.
@@ -168,7 +168,7 @@ package final class ShardContext {
     /// out. Topic members, responders and group members each have one entry.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
-        return max(0, total - reserve(beyond: settings.presences, forUserWith: own))
+        return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))
     }
 
     package func setAccess(_ policy: AccessPolicy) { access = policy }

@@ -2,180 +2,20 @@ import Model
 
 /// The limits and defaults of a shard. A client that reaches a limit receives an error message about it.
 package struct ShardSettings: Sendable {
-    /// The maximum number of subscriptions per connection, to topics or wildcards; default 10,000.
-    package var subscriptionsPerConnection = 10_000
-    /// The maximum size of the filters of one subscription, in bytes; default 64 KiB.
-    package var selectorBytes = 65_536
-    /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
-    /// bounds the work of checking each message against the filters.
-    package var selectorBytesPerConnection = 4_194_304
-    /// Limits the total size of the `since` cursors of one connection; default 100,000 entries. A cursor has one entry
-    /// for each partition of a topic.
-    ///
-    /// The first 128 entries of each cursor are free. The exception is a wildcard subscription's cursor for a topic
-    /// that is not known yet: all its entries count.
-    package var pendingCursorEntriesPerConnection = 100_000
-    /// The maximum number of pending requests per connection; default 10,000.
-    package var pendingRequestsPerConnection = 10_000
-    /// The approximate memory limit for a connection's pending requests, in bytes; default 32 MiB. Once the limit is
-    /// exceeded, new requests are refused.
-    package var pendingBytesPerConnection = 32 << 20
-    /// Limits the start positions that a connection can hold; default 8,192.
-    ///
-    /// While a wildcard subscription that asks for earlier messages is being set up, it holds one start position for
-    /// each matching topic. A position counts twice while it waits to be read from the log. At the limit, further
-    /// subscriptions of this kind wait.
-    package var pendingStartsPerConnection = 8_192
-    /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
-    /// reads are queued.
-    package var catchUpsPerConnection = 4
-    /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
-    /// default 256, which takes about a millisecond.
-    package var topicsPerTurn = 256
-    /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
-    package var pageMessages = 256
-    /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.
-    package var pageBytes = 262_144
-    /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. The
-    /// subscriber needs them because the newest messages may not be in the log yet.
-    package var recentMessages = 256
-    /// The maximum total payload size of one topic's recent messages (see ``recentMessages``), in bytes; default 256
-    /// KiB.
-    package var recentBytes = 262_144
-    /// The maximum size of the messages that one event loop keeps for catching up, for all topics together, in bytes;
-    /// default 32 MiB. At the limit, the loop drops them all, and subscribers read them from the log.
-    package var totalRecentBytes = 32 << 20
-    /// The maximum number of messages in a reply to a history request; default 1,000.
-    package var historyMessages = 1_000
-    /// The approximate maximum size of the payloads in a history reply, in bytes; default 1 MiB.
-    package var historyBytes = 1_048_576
-    /// The maximum number of concurrent queries per connection; default 4. Further queries are queued.
-    package var queriesPerConnection = 4
-    /// The maximum number of queued queries per connection; default 100. Further queries are refused.
-    package var waitingQueriesPerConnection = 100
-    /// The maximum total size of a connection's queued queries (text and parameters), in bytes; default 1 MiB. An empty
-    /// queue accepts one query of any size.
-    package var waitingQueryBytesPerConnection = 1 << 20
-    /// The maximum number of topics in a reply to a list request; default 10,000.
-    package var listedTopics = 10_000
-    /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
-    /// - The limit is 25% higher for an owner with few topics (less than 5% of the limit).
-    /// - It is also 25% higher for topics that an admin creates implicitly, for example by publishing.
-    /// - It does not apply to topics that an admin creates explicitly. ``topicCeiling`` still does.
-    package var topics = 1_000_000
-    /// The maximum number of topics that fit into the node's memory; default unlimited. This limit also applies to
-    /// admins.
-    package var topicCeiling = Int.max
-    /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
-    /// connections; default 10,000.
-    package var namesPerTurn = 10_000
     /// The maximum payload of a message, in bytes; default 1 MiB.
     package var messageBytes = 1 << 20
     /// The maximum length of a `messageId`, key or event name, in bytes of UTF-8; default 255.
-    package var textBytes = 255
+    package let textBytes = 255
     /// How long a publish can wait for a `stored` or `replicated` acknowledgement; default 5 s.
-    package var acknowledgementLimit: Duration = .seconds(5)
+    package let acknowledgementLimit: Duration = .seconds(5)
     /// How long a subscription to a memory topic waits for the other nodes to confirm that they forward its messages;
     /// default 2 s.
-    package var interestLimit: Duration = .seconds(2)
+    package let interestLimit: Duration = .seconds(2)
     /// The maximum delay of a cursor notice, which tells a client that messages were skipped; default 8 s. The protocol
     /// promises at most 10 s.
-    package var cursorNoticeDelay: Duration = .seconds(8)
+    package let cursorNoticeDelay: Duration = .seconds(8)
     /// How far in advance a client is warned that its token will expire; default 30 s.
-    package var expiryWarning: Duration = .seconds(30)
-    /// The maximum number of present members that are reported to clients individually; default 200. For a topic with
-    /// more members, clients get only the count.
-    package var listedMembers = 200
-    /// Replaces ``listedMembers`` for subscriptions that have the option ``OccupancyOptions/observesUsers``; default
-    /// 10,000.
-    package var listedMembersOfUsers = 10_000
-    /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
-    package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of presence entries on one event loop; default 20,000. Each topic member, responder and group
-    /// member uses one. For users with few entries (less than 5% of the limit), the limit is 25% higher.
-    package var presences = 20_000
-    /// The maximum number of topics in which a connection can be present; default 1,000.
-    package var presencesPerConnection = 1_000
-    /// The maximum size of a presence member's `state`, in bytes of JSON; default 1 KiB.
-    package var presenceStateBytes = 1_024
-    /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at most
-    /// 10 s.
-    package var typingLimit: Duration = .seconds(8)
-    /// The maximum number of topics in which one connection can show a typing indicator at the same time; default 16.
-    package var typingsPerConnection = 16
-    /// The maximum number of requests to responders that a connection can have in flight; default 100.
-    package var requestsPerConnection = 100
-    /// The maximum number of requests to responders that all connections of a loop can have in flight; default 10,000.
-    package var requests = 10_000
-    /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
-    package var requestBytes = 64 << 20
-    /// The maximum number of unanswered requests per responder; default 1,000. This is also the maximum number of
-    /// unacknowledged queue group messages per connection.
-    package var openRequestsPerConnection = 1_000
-    /// The maximum total size of the replies to one request, in bytes; default 4 MiB. This is also the maximum total
-    /// size of the replies that can be queued for a slow client.
-    package var replyBytes = 4 << 20
-    /// How long a responder's node can be unreachable before the requests sent to that responder fail; default 5 s.
-    package var cutOffLimit: Duration = .seconds(5)
-    /// The maximum timeout of a request; default 5 min.
-    package var longestRequest: Duration = .seconds(300)
-    /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256. Further
-    /// messages remain in the log.
-    package var groupWaiting = 256
-    /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
-    package var groupWaitingBytes = 1 << 20
-    /// The maximum number of unacknowledged messages per member of a queue group; default 64.
-    package var groupWindow = 64
-    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. An idle member can
-    /// receive one message of any size.
-    package var groupWindowBytes = 1 << 20
-    /// How many times a message is delivered before it becomes a dead letter; default 5.
-    package var groupAttempts = 5
-    /// How long a group member is paused after it declines a message; default 200 ms.
-    package var groupPause: Duration = .milliseconds(200)
-    /// The maximum delay before a group's progress is written to `$groups`; default 1 s. After a crash, messages
-    /// acknowledged since the last write are redelivered.
-    package var groupRecordDelay: Duration = .seconds(1)
-    /// How long a group waits before it retries a failed read or write; default 1 s.
-    package var groupRetry: Duration = .seconds(1)
-    /// How long to wait after a node starts or stops before queue group work is redistributed among the nodes; default
-    /// 1 s.
-    package var takeoverDelay: Duration = .seconds(1)
-    /// The longest total delay before queue group work is redistributed; default 5 s. Without it, nodes that keep
-    /// starting or stopping could extend ``takeoverDelay`` forever.
-    package var takeoverTimeout: Duration = .seconds(5)
-    /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
-    /// longer than ``takeoverDelay``, because the node must first discover its peers.
-    package var firstTakeover: Duration = .seconds(5)
-    /// An unchanged queue group is saved again after this many other records have been added to `$groups`; default
-    /// 10,000. Otherwise, retention would delete the group's record.
-    package var groupRefresh: UInt64 = 10_000
-    /// How long a group without members is remembered; default 14 days.
-    package var groupMemory: Duration = .seconds(14 * 86_400)
-    /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not apply
-    /// to groups that the topic's owner created.
-    package var unusedGroupMemory: Duration = .seconds(3_600)
-    /// The cluster-wide limit on queue groups that use acknowledgements; default 1,000. A user who is not an admin can
-    /// use at most half of this limit.
-    package var groups = 1_000
-    /// The maximum number of acknowledgements that are kept for a retry after they could not be sent to another node;
-    /// default 10,000.
-    package var groupAcknowledgementRetries = 10_000
-    /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to manage
-    /// the topic can use at most half of this limit.
-    package var groupsPerTopic = 100
-    /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can use at
-    /// most half of this limit.
-    package var consumers = 200_000
-    /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the records
-    /// in memory.
-    package var consumerBytes = 256 << 20
-    /// The memory limit for messages that one user's consumer groups buffer on one event loop, in bytes; default 32
-    /// MiB. Further messages are read from the log when a member has room for them.
-    package var consumerGroupMessageBytes = 32 << 20
-    /// The memory limit for the cursors of one user's consumer groups on one event loop, in bytes; default 64 MiB. At
-    /// the limit, further groups are suspended. Groups with few cursors are exempt.
-    package var consumerGroupPositionBytes = 64 << 20
+    package let expiryWarning: Duration = .seconds(30)
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.
     package var defaultPermission = PermissionMask.standard
@@ -192,5 +32,209 @@ package struct ShardSettings: Sendable {
     /// connection is closed with code 1008.
     package var firstMessageLimit: Duration = .seconds(10)
 
+    package var connections = ConnectionSettings()
+    package var reads = ReadSettings()
+    package var queries = QueryQueueSettings()
+    package var topics = TopicLimits()
+    package var presence = PresenceSettings()
+    package var requests = RequestSettings()
+    package var groups = GroupSettings()
+    package var consumers = ConsumerSettings()
+
     package init() {}
+
+    /// The limits on what one connection can hold.
+    package struct ConnectionSettings: Sendable {
+        /// The maximum number of subscriptions per connection, to topics or wildcards; default 10,000.
+        package var subscriptions = 10_000
+        /// The maximum size of the filters of one subscription, in bytes; default 64 KiB.
+        package var selectorBytesPerSubscription = 65_536
+        /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
+        /// bounds the work of checking each message against the filters.
+        package var selectorBytes = 4_194_304
+        /// Limits the total size of the `since` cursors of one connection; default 100,000 entries. A cursor has one
+        /// entry for each partition of a topic.
+        ///
+        /// The first 128 entries of each cursor are free. The exception is a wildcard subscription's cursor for a topic
+        /// that is not known yet: all its entries count.
+        package var pendingCursorEntries = 100_000
+        /// The maximum number of pending requests per connection; default 10,000.
+        package var pendingRequests = 10_000
+        /// The approximate memory limit for a connection's pending requests, in bytes; default 32 MiB. Once the limit
+        /// is exceeded, new requests are refused.
+        package let pendingBytes = 32 << 20
+        /// Limits the start positions that a connection can hold; default 8,192.
+        ///
+        /// While a wildcard subscription that asks for earlier messages is being set up, it holds one start position
+        /// for each matching topic. A position counts twice while it waits to be read from the log. At the limit,
+        /// further subscriptions of this kind wait.
+        package let pendingStarts = 8_192
+    }
+
+    /// The limits for catching up and for history requests.
+    package struct ReadSettings: Sendable {
+        /// The maximum number of concurrent reads of the log per connection, including history requests; default 4.
+        /// Further reads are queued.
+        package var perConnection = 4
+        /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
+        package var pageMessages = 256
+        /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.
+        package let pageBytes = 262_144
+        /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. The
+        /// subscriber needs them because the newest messages may not be in the log yet.
+        package var recentMessages = 256
+        /// The maximum total payload size of one topic's recent messages (see ``recentMessages``), in bytes; default
+        /// 256 KiB.
+        package var recentBytes = 262_144
+        /// The maximum size of the messages that one event loop keeps for catching up, for all topics together, in
+        /// bytes; default 32 MiB. At the limit, the loop drops them all, and subscribers read them from the log.
+        package var totalRecentBytes = 32 << 20
+        /// The maximum number of messages in a reply to a history request; default 1,000.
+        package let historyMessages = 1_000
+        /// The approximate maximum size of the payloads in a history reply, in bytes; default 1 MiB.
+        package let historyBytes = 1_048_576
+    }
+
+    /// The limits for SQL queries.
+    package struct QueryQueueSettings: Sendable {
+        /// The maximum number of concurrent queries per connection; default 4. Further queries are queued.
+        package var perConnection = 4
+        /// The maximum number of queued queries per connection; default 100. Further queries are refused.
+        package var waitingPerConnection = 100
+        /// The maximum total size of a connection's queued queries (text and parameters), in bytes; default 1 MiB. An
+        /// empty queue accepts one query of any size.
+        package var waitingBytesPerConnection = 1 << 20
+    }
+
+    /// The limits on the number of topics, and on work that covers many topics.
+    package struct TopicLimits: Sendable {
+        /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
+        /// - The limit is 25% higher for an owner with few topics (less than 5% of the limit).
+        /// - It is also 25% higher for topics that an admin creates implicitly, for example by publishing.
+        /// - It does not apply to topics that an admin creates explicitly. ``ShardSettings/TopicLimits/ceiling`` still
+        ///   does.
+        package var limit = 1_000_000
+        /// The maximum number of topics that fit into the node's memory; default unlimited. This limit also applies to
+        /// admins.
+        package var ceiling = Int.max
+        /// The maximum number of topics in a reply to a list request; default 10,000.
+        package let listed = 10_000
+        /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
+        /// default 256, which takes about a millisecond.
+        package var perTurn = 256
+        /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
+        /// connections; default 10,000.
+        package var namesPerTurn = 10_000
+    }
+
+    /// The limits and delays for presence and typing indicators.
+    package struct PresenceSettings: Sendable {
+        /// The maximum number of presence entries on one event loop; default 20,000. Each topic member, responder and
+        /// group member uses one. For users with few entries (less than 5% of the limit), the limit is 25% higher.
+        package var perLoop = 20_000
+        /// The maximum number of topics in which a connection can be present; default 1,000.
+        package var perConnection = 1_000
+        /// The maximum size of a presence member's `state`, in bytes of JSON; default 1 KiB.
+        package let stateBytes = 1_024
+        /// The maximum number of present members that are reported to clients individually; default 200. For a topic
+        /// with more members, clients get only the count.
+        package var listedMembers = 200
+        /// Replaces ``listedMembers`` for subscriptions that have the option ``OccupancyOptions/observesUsers``;
+        /// default 10,000.
+        package let listedMembersOfUsers = 10_000
+        /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
+        package let countDelay: Duration = .seconds(1)
+        /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at
+        /// most 10 s.
+        package let typingLimit: Duration = .seconds(8)
+        /// The maximum number of topics in which one connection can show a typing indicator at the same time; default
+        /// 16.
+        package let typingsPerConnection = 16
+    }
+
+    /// The limits for requests to responders.
+    package struct RequestSettings: Sendable {
+        /// The maximum number of requests to responders that a connection can have in flight; default 100.
+        package var perConnection = 100
+        /// The maximum number of requests to responders that all connections of a loop can have in flight; default
+        /// 10,000.
+        package let perLoop = 10_000
+        /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
+        package let bytesPerLoop = 64 << 20
+        /// The maximum number of unanswered requests per responder; default 1,000. This is also the maximum number of
+        /// unacknowledged queue group messages per connection.
+        package var openPerConnection = 1_000
+        /// The maximum total size of the replies to one request, in bytes; default 4 MiB. This is also the maximum
+        /// total size of the replies that can be queued for a slow client.
+        package var replyBytes = 4 << 20
+        /// How long a responder's node can be unreachable before the requests sent to that responder fail; default 5 s.
+        package let cutOffLimit: Duration = .seconds(5)
+        /// The maximum timeout of a request; default 5 min.
+        package let longestTimeout: Duration = .seconds(300)
+    }
+
+    /// The limits and delays for queue groups.
+    package struct GroupSettings: Sendable {
+        /// The cluster-wide limit on queue groups that use acknowledgements; default 1,000. A user who is not an admin
+        /// can use at most half of this limit.
+        package let limit = 1_000
+        /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to
+        /// manage the topic can use at most half of this limit.
+        package var perTopic = 100
+        /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
+        /// Further messages remain in the log.
+        package var waiting = 256
+        /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
+        package var waitingBytes = 1 << 20
+        /// The maximum number of unacknowledged messages per member of a queue group; default 64.
+        package var window = 64
+        /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. An idle member can
+        /// receive one message of any size.
+        package let windowBytes = 1 << 20
+        /// How many times a message is delivered before it becomes a dead letter; default 5.
+        package var attempts = 5
+        /// How long a group member is paused after it declines a message; default 200 ms.
+        package let pause: Duration = .milliseconds(200)
+        /// The maximum delay before a group's progress is written to `$groups`; default 1 s. After a crash, messages
+        /// acknowledged since the last write are redelivered.
+        package let recordDelay: Duration = .seconds(1)
+        /// How long a group waits before it retries a failed read or write; default 1 s.
+        package let retryDelay: Duration = .seconds(1)
+        /// How long to wait after a node starts or stops before queue group work is redistributed among the nodes;
+        /// default 1 s.
+        package let takeoverDelay: Duration = .seconds(1)
+        /// The longest total delay before queue group work is redistributed; default 5 s. Without it, nodes that keep
+        /// starting or stopping could extend ``takeoverDelay`` forever.
+        package let takeoverTimeout: Duration = .seconds(5)
+        /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
+        /// longer than ``takeoverDelay``, because the node must first discover its peers.
+        package let firstTakeover: Duration = .seconds(5)
+        /// An unchanged queue group is saved again after this many other records have been added to `$groups`; default
+        /// 10,000. Otherwise, retention would delete the group's record.
+        package var refreshInterval: UInt64 = 10_000
+        /// How long a group without members is remembered; default 14 days.
+        package let lifetime: Duration = .seconds(14 * 86_400)
+        /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not
+        /// apply to groups that the topic's owner created.
+        package let unusedLifetime: Duration = .seconds(3_600)
+        /// The maximum number of acknowledgements that are kept for a retry after they could not be sent to another
+        /// node; default 10,000.
+        package let acknowledgementRetries = 10_000
+    }
+
+    /// The limits for consumers and consumer groups.
+    package struct ConsumerSettings: Sendable {
+        /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can use
+        /// at most half of this limit.
+        package var limit = 200_000
+        /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the
+        /// records in memory.
+        package var bytes = 256 << 20
+        /// The memory limit for messages that one user's consumer groups buffer on one event loop, in bytes; default 32
+        /// MiB. Further messages are read from the log when a member has room for them.
+        package var groupMessageBytes = 32 << 20
+        /// The memory limit for the cursors of one user's consumer groups on one event loop, in bytes; default 64 MiB.
+        /// At the limit, further groups are suspended. Groups with few cursors are exempt.
+        package var groupPositionBytes = 64 << 20
+    }
 }

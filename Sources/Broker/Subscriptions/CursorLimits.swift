@@ -2,7 +2,7 @@ import Model
 
 // A client can put invented partitions in its cursors. The node must keep them, because it cannot tell them from real
 // partitions that it has not seen yet. To bound memory use, cursor entries count towards
-// ``ShardSettings/pendingCursorEntriesPerConnection``.
+// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
 
 extension Cursor {
     /// The number of entries beyond the first 128. Only these extra entries count towards the connection's limit on

@@ -27,8 +27,8 @@ struct SessionWildcards {
 
     var isEmpty: Bool { shapes.isEmpty }
 
-    /// The cost of matching one topic against these filters. ``ShardSettings/topicsPerTurn`` limits the sum of these
-    /// costs.
+    /// The cost of matching one topic against these filters. ``ShardSettings/TopicLimits/perTurn`` limits the sum of
+    /// these costs.
     var costPerTopic: Int { 1 + levelCount / Self.levelsPerUnitOfWork }
 
     /// Whether a filter can be added without exceeding ``shapeLimit``.

@@ -48,7 +48,9 @@ final class SubscriptionHandler {
         // A command can have thousands of topic filters. To save memory, build its message filter (the selector) only
         // once, and share it.
         let selector = Result { () throws(Refusal) -> Selector in
-            command.group == nil ? try Selector(command.conditions, limit: context.settings.selectorBytes) : .nothing
+            command.group == nil
+                ? try Selector(command.conditions, limit: context.settings.connections.selectorBytesPerSubscription)
+                : .nothing
         }
         let allEntries = command.since?.cursors?.entryCount ?? 0
         for filter in command.filters {
@@ -138,7 +140,7 @@ final class SubscriptionHandler {
     /// Returns the reason why a connection cannot store another selector; nil if it can.
     private func selectorRefusal(_ selector: Selector, _ sessionIndex: SessionIndex) -> Refusal? {
         let store = context.sessions[context.sessions.root(of: sessionIndex)].selectors
-        let (cost, limit) = (store.cost(of: selector), context.settings.selectorBytesPerConnection)
+        let (cost, limit) = (store.cost(of: selector), context.settings.connections.selectorBytes)
         guard cost > 0, store.size + cost > limit else { return nil }
         return .invalidMessage(
             "the filters of this connection's subscriptions would take \(store.size + cost) bytes; together they may "
@@ -244,12 +246,12 @@ final class SubscriptionHandler {
     /// Returns the reason why a member cannot have this identity; nil if it can.
     private func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
         guard let identity else { return nil }
-        guard identity.state.count > context.settings.presenceStateBytes else {
+        guard identity.state.count > context.settings.presence.stateBytes else {
             return context.checkLength(of: "user", identity.user)
         }
         return .invalidMessage(
             "the member's info has \(identity.state.count) bytes; "
-                + "it may have at most \(context.settings.presenceStateBytes)")
+                + "it may have at most \(context.settings.presence.stateBytes)")
     }
 
     /// Continues the setup of a subscription if it was waiting for this confirmation.

@@ -117,7 +117,7 @@ final class SubscriptionLifecycle {
         if let refusal = presence.refusal(of: task.channel.occupancy, for: task.filter, from: address) {
             return refusal
         }
-        let limit = context.settings.subscriptionsPerConnection
+        let limit = context.settings.connections.subscriptions
         let current = context.sessions[sessionIndex].subscriptions
         return current[task.filter] == nil && current.count >= limit ? .subscriptionLimit(limit) : nil
     }
@@ -389,7 +389,7 @@ final class SubscriptionLifecycle {
     }
 
     func holdsTooManyStarts(_ sessionIndex: SessionIndex) -> Bool {
-        context.sessions[sessionIndex].pendingStarts >= context.settings.pendingStartsPerConnection
+        context.sessions[sessionIndex].pendingStarts >= context.settings.connections.pendingStarts
     }
 }
 

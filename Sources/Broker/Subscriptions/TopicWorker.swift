@@ -3,8 +3,8 @@ import Model
 /// Runs the jobs in ``TopicWork``: finding where subscriptions start, activating wildcards, unsubscribing, and
 /// rechecking permissions.
 ///
-/// A request can affect many topics. In one iteration, the event loop processes at most ``ShardSettings/topicsPerTurn``
-/// topics. It then serves its sockets before it continues.
+/// A request can affect many topics. In one iteration, the event loop processes at most
+/// ``ShardSettings/TopicLimits/perTurn`` topics. It then serves its sockets before it continues.
 final class TopicWorker {
     private let context: ShardContext
     private let topicWork: TopicWork

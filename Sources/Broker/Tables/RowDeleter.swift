@@ -7,7 +7,7 @@ final class RowDeleter {
 
     init(context: ShardContext) {
         self.context = context
-        rowDeletions = RowDeletions(readBytes: context.settings.historyBytes)
+        rowDeletions = RowDeletions(readBytes: context.settings.reads.historyBytes)
     }
 
     // MARK: Calls that are passed on to `RowDeletions`

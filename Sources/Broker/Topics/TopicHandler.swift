@@ -103,7 +103,7 @@ final class TopicHandler {
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
-        let limit = context.settings.topics / (isDelegated ? 2 : 1)
+        let limit = context.settings.topics.limit / (isDelegated ? 2 : 1)
         if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, context.settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
@@ -187,9 +187,9 @@ final class TopicHandler {
         _ list: Command.ListTopics, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let session = context.sessions[sessionIndex]
-        guard (1...context.settings.listedTopics).contains(list.limit) else {
+        guard (1...context.settings.topics.listed).contains(list.limit) else {
             let refusal = Refusal.invalidMessage(
-                "\"limit\" is \(list.limit); it must be 1 to \(context.settings.listedTopics)")
+                "\"limit\" is \(list.limit); it must be 1 to \(context.settings.topics.listed)")
             return turn.refuse(refusal, session.connection, reference)
         }
         context.sessions[sessionIndex].deferReply()
@@ -206,7 +206,7 @@ final class TopicHandler {
         -> Bool
     {
         let (list, connection) = (listing.list, context.sessions[sessionIndex].connection)
-        let limit = context.settings.namesPerTurn - context.sessions[sessionIndex].reads.namesChecked
+        let limit = context.settings.topics.namesPerTurn - context.sessions[sessionIndex].reads.namesChecked
         var (count, more) = (0, false)
         var (last, found) = (listing.last, listing.found)
         context.topics.names.forEach(from: last?.text ?? "") { name in
@@ -269,10 +269,11 @@ final class TopicHandler {
         }
         if context.topics.index(of: create.name) == nil {
             if !context.access.isAdmin(principal) {
-                if let refusal = capacityRefusal(limit: context.settings.topics, owner: preview.owner, principal) {
+                if let refusal = capacityRefusal(limit: context.settings.topics.limit, owner: preview.owner, principal)
+                {
                     return refusal
                 }
-            } else if context.topics.count >= context.settings.topicCeiling, !create.name.isTopLevelSystem {
+            } else if context.topics.count >= context.settings.topics.ceiling, !create.name.isTopLevelSystem {
                 return tooManyTopics
             }
         }
@@ -305,14 +306,15 @@ final class TopicHandler {
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         guard context.topics.count >= limit else { return nil }
         let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0]
-        let extra = reserve(beyond: context.settings.topics, forUserWith: own)
-        if extra > 0, context.topics.count < context.settings.topics + extra { return nil }
+        let extra = reserve(beyond: context.settings.topics.limit, forUserWith: own)
+        if extra > 0, context.topics.count < context.settings.topics.limit + extra { return nil }
         return tooManyTopics
     }
 
     private var tooManyTopics: Refusal {
         let needsMemory =
-            context.topics.count >= context.settings.topicCeiling || context.settings.topics < ShardSettings().topics
+            context.topics.count >= context.settings.topics.ceiling
+            || context.settings.topics.limit < ShardSettings().topics.limit
         return .unavailable(
             "the cluster has \(context.topics.count) topics and cannot create more: delete unused topics"
                 + (needsMemory ? ", or give the nodes more memory (limits.memory-bytes)" : ""))

@@ -173,7 +173,7 @@ package struct Topics {
         guard self[topic].hasReaders else { return }
         bufferedBytes += self[topic].appendToRecent(item, within: settings)
         buffered.insert(topic)
-        guard bufferedBytes > settings.totalRecentBytes else { return }
+        guard bufferedBytes > settings.reads.totalRecentBytes else { return }
         for each in buffered { states[each.rawValue]?.dropRecent() }
         (buffered, bufferedBytes) = ([], 0)
     }

@@ -16,9 +16,9 @@ package struct MemoryShares {
     /// The memory of a remembered message id.
     private static let messageIDBytes = 256
 
-    /// The most topics that fit into the memory: ``ShardSettings/topicCeiling``.
+    /// The most topics that fit into the memory: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
-    /// The soft limit on the number of topics: ``ShardSettings/topics``.
+    /// The soft limit on the number of topics: ``ShardSettings/TopicLimits/limit``.
     package let topics: Int
     /// The soft limit on the number of table rows: ``SequencerSettings/rows``.
     package let rows: Int
@@ -34,7 +34,7 @@ package struct MemoryShares {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
         // The node can exceed this soft limit by 25%, because users with few topics may still create more. Stay far
         // enough below `topicCeiling` that admins can create topics even then.
-        topics = min(ShardSettings().topics, topicCeiling / 4 * 3)
+        topics = min(ShardSettings().topics.limit, topicCeiling / 4 * 3)
         // Rows may use 1/8 of the memory. The soft limit is 1/10, because users with few rows may exceed it by 25%.
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)

@@ -68,7 +68,7 @@ package struct Front: Sendable {
             authentication: inUse, gate: gate, admission: admission, logger: logger)
         let identity = services.identity
         let limits = SessionLimits(
-            messageBytes: shardSettings.messageBytes, subscriptions: shardSettings.subscriptionsPerConnection)
+            messageBytes: shardSettings.messageBytes, subscriptions: shardSettings.connections.subscriptions)
         var conversation = ConversationContext(
             node: identity.name, cluster: identity.cluster, limits: limits, mqtt: settings.mqtt
         ) {

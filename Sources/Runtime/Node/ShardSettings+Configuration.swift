@@ -6,8 +6,10 @@ extension ShardSettings {
     init(_ configuration: NodeConfiguration) {
         self.init()
         messageBytes = configuration.limits.messageBytes
-        if let shares = configuration.memoryShares { (topics, topicCeiling) = (shares.topics, shares.topicCeiling) }
-        subscriptionsPerConnection = configuration.limits.subscriptions
+        if let shares = configuration.memoryShares {
+            (topics.limit, topics.ceiling) = (shares.topics, shares.topicCeiling)
+        }
+        connections.subscriptions = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond
         requestBurst = configuration.limits.requestBurst
         excessLimit = configuration.limits.excess

@@ -14,7 +14,7 @@ struct PusherEndpoint: Sendable {
     ///
     /// This is twice a channel's subscriber limit, because clients that subscribe on several nodes at the same time can
     /// exceed that limit.
-    private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
+    private static let listedConnections = 2 * ShardSettings().presence.listedMembersOfUsers
 
     init(rest: RESTEndpoint) {
         self.rest = rest

@@ -25,7 +25,7 @@ struct SessionReadsTests {
 struct CatchUpBufferTests {
     private func append(_ sequences: ClosedRange<UInt64>, to buffer: inout CatchUpBuffer, size: Int = 1) throws {
         var settings = ShardSettings()
-        (settings.recentMessages, settings.recentBytes) = (3, 100)
+        (settings.reads.recentMessages, settings.reads.recentBytes) = (3, 100)
         for sequence in sequences {
             let message = Message(
                 topic: try TopicName("a"), generation: 1, offset: sequence, event: "", key: nil, publisher: "",

@@ -84,7 +84,7 @@ struct GroupRecordsTests {
     @Test("are written again before newer ones push them out of the topic")
     func renew() {
         var settings = ShardSettings()
-        settings.groupRefresh = 20
+        settings.groups.refreshInterval = 20
         var records = GroupRecords(settings: settings, origin: TestLedger.origin(1))
         _ = merge(&records, start: 1)
         var due: [Int] = []

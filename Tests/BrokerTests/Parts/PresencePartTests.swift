@@ -28,7 +28,7 @@ struct PresencePartTests {
     @Test("refuses more memberships than a connection and a loop may have")
     func limits() {
         var settings = ShardSettings()
-        (settings.presencesPerConnection, settings.presences) = (1, 2)
+        (settings.presence.perConnection, settings.presence.perLoop) = (1, 2)
         var presence = Presence(settings: settings)
         var turn = Turn()
         presence.subscribed(filter("room"), .member, before: .none, Participant(1), generation: 1, &turn)
@@ -43,13 +43,13 @@ struct PresencePartTests {
     @Test("tells only the number of members where there are too many")
     func counts() {
         var settings = ShardSettings()
-        settings.listedMembers = 1
+        settings.presence.listedMembers = 1
         var presence = Presence(settings: settings)
         var turn = Turn()
         presence.subscribed(filter("room"), .observer, before: .none, Participant(1), generation: 1, &turn)
         presence.memberChanged(event(.joined, "s8", count: 2), &turn)
         presence.memberChanged(event(.joined, "s9", count: 3), &turn)
-        #expect(turn.words == [] && turn.nextDeadline == .after(settings.presenceCountDelay))
+        #expect(turn.words == [] && turn.nextDeadline == .after(settings.presence.countDelay))
         presence.countIsDue(room, &turn)
         #expect(turn.words == ["1 count room 3"])
     }
@@ -63,10 +63,12 @@ struct PresencePartTests {
         #expect(turn.words == ["set typing room s1"])
         var later = Turn(after: .seconds(5))
         #expect(presence.startTyping(room, generation: 1, [], Participant(1), &later))
-        var due = Turn(after: settings.typingLimit)
+        var due = Turn(after: settings.presence.typingLimit)
         presence.typingIsDue(.number(1), room, &due)
-        #expect(later.words == [] && due.words == [] && due.nextDeadline == .after(.seconds(5) + settings.typingLimit))
-        var end = Turn(after: .seconds(5) + settings.typingLimit)
+        #expect(
+            later.words == [] && due.words == []
+                && due.nextDeadline == .after(.seconds(5) + settings.presence.typingLimit))
+        var end = Turn(after: .seconds(5) + settings.presence.typingLimit)
         presence.typingIsDue(.number(1), room, &end)
         #expect(end.words == ["remove typing room s1"])
     }

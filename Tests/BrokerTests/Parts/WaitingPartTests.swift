@@ -84,7 +84,7 @@ struct RunningQueriesTests {
     @Test("run a few at a time, and are refused where too many wait")
     func limits() throws {
         var settings = ShardSettings()
-        (settings.queriesPerConnection, settings.waitingQueriesPerConnection) = (1, 2)
+        (settings.queries.perConnection, settings.queries.waitingPerConnection) = (1, 2)
         var queries = RunningQueries(settings: settings)
         try queries.enqueue(Query(sql: "a"), .named("1"), client)
         #expect(begin(1, &queries))

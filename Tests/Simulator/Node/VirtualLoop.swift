@@ -37,9 +37,9 @@ final class VirtualLoop {
         var heads: [TopicName: Cursor] = [:]
         for topic in topics { heads[topic.name] = sequencer.heads(of: topic.name) }
         var settings = ShardSettings()
-        settings.pageMessages = 8
+        settings.reads.pageMessages = 8
         // A very low limit, so that a wildcard subscription for two topics needs several iterations of the event loop.
-        settings.topicsPerTurn = 1
+        settings.topics.perTurn = 1
         // Most loops deliver in tiny steps, so that all other inputs also arrive in the middle of a backlog.
         let receiversPerStep = world.randomChance(0.2) ? Int.max : world.randomChance(0.5) ? 1 : 4
         shard = Shard(

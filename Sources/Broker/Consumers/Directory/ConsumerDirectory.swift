@@ -85,7 +85,7 @@ package struct ConsumerDirectory {
 
     /// Reads the table from the log. No consumer is opened until that is done.
     package mutating func load(_ topics: Topics, _ turn: inout Turn) {
-        reviews.postponeTakeovers(until: turn.now.monotonic + settings.firstTakeover)
+        reviews.postponeTakeovers(until: turn.now.monotonic + settings.groups.firstTakeover)
         loader = ConsumerTableLoader(settings: settings)
         loader.readNext(topics, &turn)
         if loader.isFinished { resumeAfterLoading(&turn) }
@@ -93,7 +93,7 @@ package struct ConsumerDirectory {
 
     mutating func page(_ result: Result<TopicPage, Refusal>, _ topics: Topics, _ turn: inout Turn) {
         guard case .success(let page) = result else {
-            return turn.schedule(.directory(.load), at: turn.now.monotonic + settings.groupRetry)
+            return turn.schedule(.directory(.load), at: turn.now.monotonic + settings.groups.retryDelay)
         }
         for item in page.messages { merge(item, &turn) }
         loader.advance(past: page, topics, &turn)
@@ -390,7 +390,7 @@ package struct ConsumerDirectory {
     private mutating func endClaim(_ key: ConsumerKey, _ turn: inout Turn) {
         guard claims.removeValue(forKey: key) != nil else { return }
         turn.cancel(.directory(.claim(key)))
-        if table[key] != nil { reviews.schedule(key, after: settings.groupRetry, &turn) }
+        if table[key] != nil { reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
     }
 
     // MARK: Wills and expiry
@@ -398,7 +398,7 @@ package struct ConsumerDirectory {
     package mutating func peersChanged(_ peers: Peers, _ turn: inout Turn) {
         defer { self.peers = peers }
         guard peers.runs != self.peers.runs else { return }
-        reviews.postponeTakeovers(until: turn.now.monotonic + settings.takeoverDelay)
+        reviews.postponeTakeovers(until: turn.now.monotonic + settings.groups.takeoverDelay)
         for key in table.keys { reviews.append(key, &turn) }
     }
 
@@ -419,7 +419,7 @@ package struct ConsumerDirectory {
         let now = turn.now.wall
         if let time = table.clearingTime(of: key, grace: Self.endedGrace) {
             guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
-            if !table.clear(key) { reviews.schedule(key, after: settings.groupRetry, &turn) }
+            if !table.clear(key) { reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
             return
         }
         guard let record = table[key], let time = nextDeadline(of: record, at: now) else { return }
@@ -459,7 +459,7 @@ package struct ConsumerDirectory {
             if record.key.isGroup, !isInUse(record.key) { record.end(at: turn.now.wall) }
             _ = try table.write(record).get()
         } catch {
-            reviews.schedule(record.key, after: settings.groupRetry, &turn)
+            reviews.schedule(record.key, after: settings.groups.retryDelay, &turn)
         }
     }
 

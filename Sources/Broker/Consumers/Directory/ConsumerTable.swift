@@ -42,7 +42,7 @@ struct ConsumerTable {
 
     init(settings: ShardSettings, ledger: any Ledger) {
         self.ledger = ledger
-        limit = Usage(count: settings.consumers, bytes: settings.consumerBytes)
+        limit = Usage(count: settings.consumers.limit, bytes: settings.consumers.bytes)
         ownPrefix = "\(ledger.origin.node)/"
     }
 

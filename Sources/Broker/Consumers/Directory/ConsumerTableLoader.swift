@@ -17,7 +17,7 @@ struct ConsumerTableLoader {
         let read = TopicRead(
             topic: .consumers, generation: generation,
             mode: .following(cursor: cursor, after: after, through: topics.deliveredThrough),
-            messageLimit: settings.pageMessages, byteLimit: settings.pageBytes)
+            messageLimit: settings.reads.pageMessages, byteLimit: settings.reads.pageBytes)
         turn.emit(.read(turn.newRead(for: .consumerRecords), read))
     }
 

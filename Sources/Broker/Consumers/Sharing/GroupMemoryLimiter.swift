@@ -15,7 +15,8 @@ final class GroupMemoryLimiter {
 
     private var groupMemoryLimit: GroupMemory.Usage {
         GroupMemory.Usage(
-            positions: context.settings.consumerGroupPositionBytes, messages: context.settings.consumerGroupMessageBytes
+            positions: context.settings.consumers.groupPositionBytes,
+            messages: context.settings.consumers.groupMessageBytes
         )
     }
 

@@ -42,12 +42,12 @@ final class SharingHandler {
         guard consumers.groups.hasRoom(in: member.group, for: member.principal.user) else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }
-        return context.announcedCount(for: member.principal.user) < context.settings.presences
-            ? nil : .presenceLimit(context.settings.presences)
+        return context.announcedCount(for: member.principal.user) < context.settings.presence.perLoop
+            ? nil : .presenceLimit(context.settings.presence.perLoop)
     }
 
     /// The maximum number of unacknowledged messages that a consumer may have from one group.
-    private func share(of consumer: Consumer) -> Int { min(consumer.window.size, context.settings.groupWindow) }
+    private func share(of consumer: Consumer) -> Int { min(consumer.window.size, context.settings.groups.window) }
 
     private func member(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> SharingMember? {
         guard let group = ConsumerKey(groupOf: id), let sessionIndex = context.session(of: consumer) else { return nil }
@@ -70,7 +70,7 @@ final class SharingHandler {
         }
         let state = member.encoded
         guard state.count <= ConsumerLimits.announcementBytes else {
-            consumer.notify(.refused(.presenceLimit(context.settings.presences)), &turn)
+            consumer.notify(.refused(.presenceLimit(context.settings.presence.perLoop)), &turn)
             return consumers.groups.withdraw(key, &turn)
         }
         consumers.groups.announce(key, in: member.group, user: member.principal.user, state: state, &turn)
