@@ -5,59 +5,59 @@ extension NodeConfiguration {
     /// The limits for clients. The keys are in the section `limits`.
     package struct Limits: Sendable, Equatable {
         /// The maximum size of a message; default 1 MiB.
-        package var messageBytes = 1 << 20
+        package private(set) var messageBytes = 1 << 20
         /// The node's memory limit in bytes; nil for no limit. Above it, the node closes the connections that use the
         /// most memory. The default is three quarters of the memory that the process may use.
-        package var memoryBytes: Int? = Limits.defaultMemoryBytes
+        package private(set) var memoryBytes: Int? = Limits.defaultMemoryBytes
         /// The maximum number of connections to the node; default 100,000.
-        package var connections = 100_000
+        package private(set) var connections = 100_000
         /// The maximum number of connections from one address; default 10,000; nil for no limit.
-        package var connectionsPerAddress: Int? = 10_000
+        package private(set) var connectionsPerAddress: Int? = 10_000
         /// Addresses that are exempt from the per-address limit; by default, the loopback addresses.
-        package var exemptAddresses = AddressBlock.loopback
+        package private(set) var exemptAddresses = AddressBlock.loopback
         /// The maximum rate of WebSocket upgrades per second; default 5,000; nil for no limit.
-        package var upgradesPerSecond: Int? = 5_000
+        package private(set) var upgradesPerSecond: Int? = 5_000
         /// The maximum burst of WebSocket upgrades; default 10,000.
-        package var upgradeBurst = 10_000
+        package private(set) var upgradeBurst = 10_000
         /// The maximum number of subscriptions per connection; default 10,000.
-        package var subscriptions = 10_000
+        package private(set) var subscriptions = 10_000
         /// The maximum rate of requests per second on a connection; nil, the default, for no limit.
-        package var requestsPerSecond: Int?
+        package private(set) var requestsPerSecond: Int?
         /// The maximum burst of requests on a connection; defaults to one second's worth of requests.
-        package var requestBurst: Int?
+        package private(set) var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
-        package var excess: Duration = .seconds(10)
+        package private(set) var excess: Duration = .seconds(10)
         /// The maximum number of bytes queued for a connection; default 256 KiB. At this limit, the node pauses live
         /// delivery to the client, which then catches up from the log.
-        package var outboundBytes = 262_144
+        package private(set) var outboundBytes = 262_144
         /// The maximum size of an HTTP request line plus headers, in bytes; default 16 KiB.
-        package var headBytes = 16_384
+        package private(set) var headBytes = 16_384
         /// The maximum number of header fields of a request; default 100.
-        package var headFields = 100
+        package private(set) var headFields = 100
         /// The maximum depth of a GraphQL request; default 20.
-        package var graphQLDepth = 20
+        package private(set) var graphQLDepth = 20
         /// The maximum complexity of a GraphQL request, measured in fields; default 20,000.
-        package var graphQLComplexity = 20_000
+        package private(set) var graphQLComplexity = 20_000
         /// How long a new connection may take to finish the TLS handshake and send the headers of its first HTTP
         /// request; default 10 s.
-        package var head: Duration = .seconds(10)
+        package private(set) var head: Duration = .seconds(10)
         /// How long a client that connected without a token may take to authenticate; default 10 s.
-        package var firstMessage: Duration = .seconds(10)
+        package private(set) var firstMessage: Duration = .seconds(10)
         /// The interval between pings; default 30 s.
-        package var ping: Duration = .seconds(30)
+        package private(set) var ping: Duration = .seconds(30)
         /// The timeout for the answer to a ping; default 60 s.
-        package var pong: Duration = .seconds(60)
+        package private(set) var pong: Duration = .seconds(60)
         /// The idle timeout of an HTTP connection; default 60 s.
-        package var idle: Duration = .seconds(60)
+        package private(set) var idle: Duration = .seconds(60)
 
         /// The timeout of an SQL query; default 60 s.
-        package var queryTime: Duration = .seconds(60)
+        package private(set) var queryTime: Duration = .seconds(60)
         /// The maximum number of rows in a query's result; default 1,000,000.
-        package var queryRows = 1_000_000
+        package private(set) var queryRows = 1_000_000
         /// The maximum total size of the messages that a query reads; default 1 GiB.
-        package var queryBytes = 1 << 30
+        package private(set) var queryBytes = 1 << 30
         /// The maximum number of concurrent queries on the node; default 64.
-        package var queries = 64
+        package private(set) var queries = 64
 
         package init() {}
 

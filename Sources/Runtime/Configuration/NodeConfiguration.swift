@@ -6,96 +6,96 @@ import Model
 /// The configuration of a node. It is read and checked once, at startup.
 package struct NodeConfiguration: Sendable {
     /// The node's name, at most 64 bytes; defaults to the host name.
-    package var nodeName: String
+    package let nodeName: String
     /// The data directory; default `./roost-data`.
-    package var dataDirectory: String
+    package let dataDirectory: String
     /// The address for clients without TLS; default 127.0.0.1:6336. Port 0 lets the system choose.
-    package var listen: HostPort
+    package let listen: HostPort
     /// The address for clients with TLS; nil, the default, for none.
-    package var tlsListen: HostPort?
-    package var tlsCertificateFile: String?
-    package var tlsKeyFile: String?
+    package let tlsListen: HostPort?
+    package let tlsCertificateFile: String?
+    package let tlsKeyFile: String?
     /// The CA certificates that sign the clients' certificates.
-    package var tlsClientCAFile: String?
+    package let tlsClientCAFile: String?
     /// Whether clients need a certificate; by default, they do not.
-    package var tlsClientAuth: SecuritySettings.ClientAuthentication
+    package let tlsClientAuth: SecuritySettings.ClientAuthentication
     /// The minimum TLS version; default 1.2.
-    package var tlsMinVersion: SecuritySettings.MinimumVersion
-    package var mqtt: MQTT
+    package let tlsMinVersion: SecuritySettings.MinimumVersion
+    package let mqtt: MQTT
     /// The UDP address for gossip between nodes; default 127.0.0.1:7336.
-    package var gossip: HostPort
+    package let gossip: HostPort
     /// The TCP address for replication between nodes; default 127.0.0.1:8336.
-    package var bus: HostPort
+    package let bus: HostPort
     /// The host name or IP address under which other nodes and clients reach this node. By default, the node announces
     /// the addresses that it listens on.
-    package var advertise: String?
+    package let advertise: String?
     /// The gossip addresses of nodes to join.
-    package var join: [HostPort]
+    package let join: [HostPort]
     /// The cluster's name; default `roost`.
-    package var cluster: String
+    package let cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
-    package var clusterKeyFiles: [String]
+    package let clusterKeyFiles: [String]
     /// The replication factor; default 3. It sets the size of the write quorum, not the number of copies: every node
     /// stores every topic.
     ///
     /// With a factor of 3, a `replicated` publish is acknowledged once a majority of 3, that is 2 nodes, has stored it.
     /// A cluster with fewer nodes than the factor uses a majority of its nodes.
-    package var replicas: Int
-    package var authSecretFile: String?
+    package let replicas: Int
+    package let authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.
-    package var authKeyFiles: [String]
-    package var usersFile: String?
+    package let authKeyFiles: [String]
+    package let usersFile: String?
     /// The role of clients without a token; nil if they are refused.
-    package var anonymousRole: String?
+    package private(set) var anonymousRole: String?
     /// The role for tokens that have no `roles` claim; default `user`.
-    package var tokenRole: String
+    package let tokenRole: String
     /// The audience and the issuer that tokens must name.
-    package var tokenParties: TokenParties
+    package let tokenParties: TokenParties
     /// The origins of the web pages that may authenticate with the cookie, or send requests without a token.
-    package var origins: [String]
+    package let origins: [String]
     /// The host names that clients without a token may use to reach the node. IP addresses and this machine's own names
     /// are always allowed.
-    package var hosts: [String]
+    package let hosts: [String]
     /// The name of the cookie with the token; default `token`.
-    package var cookieName: String
+    package let cookieName: String
     /// Proxies whose `X-Forwarded-For` is trusted; default none.
-    package var trustedProxies: [AddressBlock]
+    package let trustedProxies: [AddressBlock]
     /// How long a login's token is valid; default 12 h.
-    package var loginLifetime: Duration
-    package var centrifugo: CentrifugoConfiguration
+    package let loginLifetime: Duration
+    package private(set) var centrifugo: CentrifugoConfiguration
     /// The number of event loops for clients; defaults to the number of cores that the process may use.
-    package var loops: Int
+    package let loops: Int
     /// When the node stops, it disconnects its clients gradually over this period; default 5 s.
-    package var drainWindow: Duration
+    package let drainWindow: Duration
     /// How fast the background check for disk damage reads the log's closed segments, in bytes per second; default 4
     /// MiB. 0 disables the check.
-    package var scrubBytesPerSecond: Int
+    package let scrubBytesPerSecond: Int
     /// The minimum interval between the starts of two background checks of the log for disk damage; default 1 h.
-    package var scrubInterval: Duration
-    package var logLevel: Logger.Level
-    package var logFormat: LogFormat
+    package let scrubInterval: Duration
+    package let logLevel: Logger.Level
+    package let logFormat: LogFormat
     /// The default permission mask for new topics.
-    package var defaultPermission: PermissionMask
+    package let defaultPermission: PermissionMask
     /// The default retention for new topics.
-    package var defaultRetention: Retention
+    package let defaultRetention: Retention
     /// Whether the node serves the endpoints that conformance test suites use; default false. This is allowed only if
     /// the node listens on loopback addresses.
-    package var testEndpoints: Bool
+    package let testEndpoints: Bool
     /// The wire format versions to use between nodes. Normally these are all supported versions; tests can choose a
     /// single version.
-    package var wireVersions: WireVersions
-    package var limits: Limits
+    package let wireVersions: WireVersions
+    package let limits: Limits
     /// Whether WebSocket messages are compressed if the client supports it; default true.
-    package var compression: Bool
+    package let compression: Bool
     /// The minimum size in bytes at which a message is compressed; default 256.
-    package var compressionThreshold: Int
+    package let compressionThreshold: Int
     /// Whether the node uses io_uring to send a message to many clients at once. The default, `automatic`, uses
     /// io_uring only where it is faster.
-    package var batchedSends: SendBatching
-    package var access: AccessPolicy
+    package let batchedSends: SendBatching
+    package private(set) var access: AccessPolicy
     /// The Pusher apps. If the file defines no apps and the node has no authentication, the node uses a built-in app
     /// for development.
-    package var pusherApps: [PusherApp.Settings] = []
+    package private(set) var pusherApps: [PusherApp.Settings] = []
     /// This machine's host name, and the hosts from `listen`, `tlsListen` and `advertise`.
     let ownHosts: [String]
     /// The unparsed text of each setting that was set explicitly.

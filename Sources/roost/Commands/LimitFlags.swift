@@ -4,107 +4,107 @@ import Runtime
 /// The `roost serve` flags that override the `limits` section of the configuration.
 struct LimitFlags: ParsableArguments {
     @Option(help: ArgumentHelp("Maximum size of a message. (default: 1048576)", valueName: "bytes"))
-    var limitsMessageBytes: String?
+    private var limitsMessageBytes: String?
 
     @Option(
         help: ArgumentHelp(
             "Above this much memory, close the connections that use the most; 0 for no limit. "
                 + "(default: 3/4 of the memory of the machine or container)", valueName: "bytes"))
-    var limitsMemoryBytes: String?
+    private var limitsMemoryBytes: String?
 
     @Option(help: ArgumentHelp("Maximum number of connections to the node. (default: 100000)", valueName: "n"))
-    var limitsConnections: String?
+    private var limitsConnections: String?
 
     @Option(
         help: ArgumentHelp(
             "Maximum number of connections from one address; 0 for no limit. (default: 10000)", valueName: "n"))
-    var limitsConnectionsPerAddress: String?
+    private var limitsConnectionsPerAddress: String?
 
     @Option(
         help: ArgumentHelp(
             "Addresses without this limit; may be given several times. (default: loopback)", valueName: "block"))
-    var limitsExemptAddresses: [String] = []
+    private var limitsExemptAddresses: [String] = []
 
     @Option(
         help: ArgumentHelp("New WebSockets per second on the node; 0 for no limit. (default: 5000)", valueName: "n"))
-    var limitsUpgradesPerSecond: String?
+    private var limitsUpgradesPerSecond: String?
 
     @Option(help: ArgumentHelp("New WebSockets that may exceed this rate at once. (default: 10000)", valueName: "n"))
-    var limitsUpgradeBurst: String?
+    private var limitsUpgradeBurst: String?
 
     @Option(help: ArgumentHelp("Maximum number of subscriptions of a connection. (default: 10000)", valueName: "n"))
-    var limitsSubscriptions: String?
+    private var limitsSubscriptions: String?
 
     @Option(help: ArgumentHelp("Requests per second on a connection; 0 for no limit. (default: 0)", valueName: "n"))
-    var limitsRequestsPerSecond: String?
+    private var limitsRequestsPerSecond: String?
 
     @Option(
         help: ArgumentHelp(
             "Requests that may exceed this rate at once. (default: one second of requests)", valueName: "n"))
-    var limitsRequestBurst: String?
+    private var limitsRequestBurst: String?
 
     @Option(
         help: ArgumentHelp(
             "How long a client may stay over this rate before it is disconnected. (default: 10)", valueName: "seconds"))
-    var limitsExcessSeconds: String?
+    private var limitsExcessSeconds: String?
 
     @Option(
         help: ArgumentHelp(
             "How much data may wait for a slow client before it reads from the log. (default: 262144)",
             valueName: "bytes"))
-    var limitsOutboundBytes: String?
+    private var limitsOutboundBytes: String?
 
     @Option(help: ArgumentHelp("Maximum size of a request head. (default: 16384)", valueName: "bytes"))
-    var limitsHeadBytes: String?
+    private var limitsHeadBytes: String?
 
     @Option(help: ArgumentHelp("Maximum number of header lines in a request. (default: 100)", valueName: "n"))
-    var limitsHeadFields: String?
+    private var limitsHeadFields: String?
 
     @Option(help: ArgumentHelp("Maximum depth of a GraphQL query. (default: 20)", valueName: "n"))
-    var limitsGraphqlDepth: String?
+    private var limitsGraphqlDepth: String?
 
     @Option(help: ArgumentHelp("Maximum complexity of a GraphQL query, in fields. (default: 20000)", valueName: "n"))
-    var limitsGraphqlComplexity: String?
+    private var limitsGraphqlComplexity: String?
 
     @Option(
         help: ArgumentHelp(
             "How long a new connection may take to send its first request head. (default: 10)", valueName: "seconds"))
-    var limitsHeadSeconds: String?
+    private var limitsHeadSeconds: String?
 
     @Option(
         help: ArgumentHelp(
             "How long a client that connected without a token may take to send one. (default: 10)", valueName: "seconds"
         ))
-    var limitsFirstMessageSeconds: String?
+    private var limitsFirstMessageSeconds: String?
 
     @Option(help: ArgumentHelp("Time between two pings to a client. (default: 30)", valueName: "seconds"))
-    var limitsPingSeconds: String?
+    private var limitsPingSeconds: String?
 
     @Option(
         help: ArgumentHelp(
             "How long a client may be silent before it is disconnected. (default: 60)", valueName: "seconds"))
-    var limitsPongSeconds: String?
+    private var limitsPongSeconds: String?
 
     @Option(
         help: ArgumentHelp(
             "How long an HTTP connection may be idle before it is closed. (default: 60)", valueName: "seconds"))
-    var limitsIdleSeconds: String?
+    private var limitsIdleSeconds: String?
 
     @Option(help: ArgumentHelp("How long an SQL query may run. (default: 60)", valueName: "seconds"))
-    var limitsQuerySeconds: String?
+    private var limitsQuerySeconds: String?
 
     @Option(help: ArgumentHelp("Maximum number of rows in the result of a query. (default: 1000000)", valueName: "n"))
-    var limitsQueryRows: String?
+    private var limitsQueryRows: String?
 
     @Option(
         help: ArgumentHelp("Maximum size of the messages that a query reads. (default: 1073741824)", valueName: "bytes")
     )
-    var limitsQueryBytes: String?
+    private var limitsQueryBytes: String?
 
     @Option(
         help: ArgumentHelp(
             "Maximum number of queries that the node runs at the same time. (default: 64)", valueName: "n"))
-    var limitsQueries: String?
+    private var limitsQueries: String?
 
     /// The limits that were set.
     var values: [SettingKey: [String]] {

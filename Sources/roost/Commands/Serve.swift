@@ -15,107 +15,107 @@ struct Serve: AsyncParsableCommand {
             """)
 
     @Option(help: "The configuration file. (default: roost.yaml, if there is one)")
-    var config: String?
+    private var config: String?
 
     @Option(help: "The name of the node. (default: the host name)")
-    var nodeName: String?
+    private var nodeName: String?
 
     @Option(help: "The data directory. (default: ./roost-data)")
-    var data: String?
+    private var data: String?
 
     @Option(help: ArgumentHelp("The address for clients. (default: 127.0.0.1:6336)", valueName: "host:port"))
-    var listen: String?
+    private var listen: String?
 
     @Option(help: ArgumentHelp("The address for clients that use TLS. (default: none)", valueName: "host:port"))
-    var tlsListen: String?
+    private var tlsListen: String?
 
     @Option(help: ArgumentHelp("The TLS certificate chain, in PEM.", valueName: "file"))
-    var tlsCertificateFile: String?
+    private var tlsCertificateFile: String?
 
     @Option(help: ArgumentHelp("The private key of the TLS certificate, in PEM.", valueName: "file"))
-    var tlsKeyFile: String?
+    private var tlsKeyFile: String?
 
     @Option(help: ArgumentHelp("The certificate authorities for client certificates, in PEM.", valueName: "file"))
-    var tlsClientCaFile: String?
+    private var tlsClientCaFile: String?
 
     @Option(help: "Whether clients must present a certificate: none, optional or required. (default: none)")
-    var tlsClientAuth: String?
+    private var tlsClientAuth: String?
 
     @Option(help: "The lowest TLS version that the node accepts: 1.2 or 1.3. (default: 1.2)")
-    var tlsMinVersion: String?
+    private var tlsMinVersion: String?
 
     @Option(
         help: ArgumentHelp("The address for MQTT, or off. (default: port 1883, if it is free)", valueName: "host:port"))
-    var mqttListen: String?
+    private var mqttListen: String?
 
     @Option(
         help: ArgumentHelp(
             "The address for MQTT with TLS, or off. (default: port 8883, if --tls-listen is set)",
             valueName: "host:port"))
-    var mqttTlsListen: String?
+    private var mqttTlsListen: String?
 
     @Option(
         help: ArgumentHelp(
             "The UDP address for gossip between nodes. (default: 127.0.0.1:7336)", valueName: "host:port"))
-    var gossip: String?
+    private var gossip: String?
 
     @Option(
         help: ArgumentHelp(
             "The TCP address for replication between nodes. (default: 127.0.0.1:8336)", valueName: "host:port"))
-    var bus: String?
+    private var bus: String?
 
     @Option(
         help: ArgumentHelp(
             "The host at which other nodes reach this node. (default: the host of each address)", valueName: "host"))
-    var advertise: String?
+    private var advertise: String?
 
     @Option(
         help: ArgumentHelp("The gossip address of another node; may be given several times.", valueName: "host:port"))
-    var join: [String] = []
+    private var join: [String] = []
 
     @Option(help: "The name of the cluster, the same on every node. (default: roost)")
-    var cluster: String?
+    private var cluster: String?
 
     @Option(help: ArgumentHelp("A file with the cluster key; up to three, the current key first.", valueName: "file"))
-    var clusterKeyFile: [String] = []
+    private var clusterKeyFile: [String] = []
 
     @Option(help: ArgumentHelp("The file with the secret that signs tokens, at least 32 bytes.", valueName: "file"))
-    var authSecretFile: String?
+    private var authSecretFile: String?
 
     @Option(help: ArgumentHelp("The file of users who may log in. roost user add writes it.", valueName: "file"))
-    var usersFile: String?
+    private var usersFile: String?
 
     @Option(help: ArgumentHelp("A configuration file of Centrifugo, for its clients.", valueName: "file"))
-    var centrifugoConfig: String?
+    private var centrifugoConfig: String?
 
     @Option(help: ArgumentHelp("The role of clients without a token.", valueName: "role"))
-    var anonymous: String?
+    private var anonymous: String?
 
     @Option(
         help: ArgumentHelp(
             "A host name that clients without a token may use for this node; may be given several times.",
             valueName: "name"))
-    var hosts: [String] = []
+    private var hosts: [String] = []
 
     @Option(
         help: ArgumentHelp(
             "A proxy whose X-Forwarded-For header the node trusts; may be given several times.", valueName: "block"))
-    var trustedProxies: [String] = []
+    private var trustedProxies: [String] = []
 
     @Flag(help: "Allow addresses that other machines can reach without authentication or a cluster key.")
-    var insecureBind = false
+    private var insecureBind = false
 
     @Flag(help: .hidden)
-    var testEndpoints = false
+    private var testEndpoints = false
 
     @Option(help: "The log level: trace, debug, info, notice, warning, error or critical. (default: info)")
-    var logLevel: String?
+    private var logLevel: String?
 
     @Option(help: "The log format: text or json. (default: text)")
-    var logFormat: String?
+    private var logFormat: String?
 
     @OptionGroup(title: "Limits")
-    var limits: LimitFlags
+    private var limits: LimitFlags
 
     /// The settings that were given as command-line flags.
     private var flags: SettingLayer {
