@@ -301,7 +301,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Closes the connection after `closeTimeout`. The delay gives the client time to answer a close frame.
     func closeLater() {
         guard transport != nil, closeTimer == nil else { return }
-        let delay = loop.settings.closeTimeout.timeAmount
+        let delay = loop.settings.timeouts.close.timeAmount
         closeTimer = DueTimer(loop.eventLoop.assumeIsolated().scheduleTask(in: delay) { self.closeNow() })
     }
 

@@ -404,7 +404,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Adds `bytes` to the count of reply bytes that a congested client has not read yet. If the count exceeds
     /// `unreadReplyLimit`, stops reading from the client.
     func countUnread(_ bytes: Int) {
-        input.countUnreadReplies(bytes, limit: loop.settings.unreadReplyLimit)
+        input.countUnreadReplies(bytes, limit: loop.settings.output.unreadReplyLimit)
         if input.isPaused(for: .unreadReplies) { setReading(false) }
     }
 

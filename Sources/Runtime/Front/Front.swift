@@ -39,8 +39,8 @@ package struct Front: Sendable {
             ports.append(port)
             if lacksRing { lackingRings += 1 }
         }
-        let wantsRings = settings.sendBatching.wantsRing
-        if settings.sendBatching == .automatic {
+        let wantsRings = settings.output.sendBatching.wantsRing
+        if settings.output.sendBatching == .automatic {
             logger.info(
                 wantsRings
                     ? "a message is sent to many sockets with one system call, because this is faster here"

@@ -8,7 +8,7 @@ package struct FrontCounters: Equatable, Sendable {
         /// Connections that became event streams over HTTP.
         case streams
         /// Connections that were closed without a response. This happens when a connection limit is exceeded by more
-        /// than ``FrontSettings/connectionMargin``.
+        /// than ``FrontSettings/AdmissionSettings/connectionMargin``.
         case turnedAway
         /// HTTP requests whose header section was too large or had too many lines.
         case largeHeads

@@ -92,14 +92,14 @@ package final class FrontLoop {
         self.services = services
         self.authentication = authentication
         self.logger = logger
-        directSender = DirectSender(ring: settings.sendBatching.wantsRing ? SendRing() : nil)
+        directSender = DirectSender(ring: settings.output.sendBatching.wantsRing ? SendRing() : nil)
         pause = LoopPause(on: eventLoop)
         drain = LoopDrain(on: eventLoop)
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
-        headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
+        headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
         outputGuard = settings.memoryLimit.map { OutputGuard(limit: $0) }
-        encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.compressionThreshold)
+        encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
@@ -649,7 +649,7 @@ package final class FrontLoop {
 
     /// Starts the pings. Each time the timer fires, it pings a thirtieth of the connections, to spread the work.
     func startPinging() {
-        let step = TimeAmount.nanoseconds(max(1, settings.pingInterval.nanoseconds / Int64(Self.pingRounds)))
+        let step = TimeAmount.nanoseconds(max(1, settings.timeouts.pingInterval.nanoseconds / Int64(Self.pingRounds)))
         pinging = eventLoop.scheduleRepeatedTask(initialDelay: step, delay: step) { [port] _ in port.confined?.ping() }
     }
 

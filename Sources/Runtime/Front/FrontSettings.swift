@@ -10,31 +10,6 @@ package struct FrontSettings: Sendable {
     /// The extra bytes allowed on top of `messageLimit` in a request or an HTTP body. They leave room for the fields
     /// around the message.
     package static let envelopeLimit = 65_536
-    /// Whether to accept permessage-deflate if a client offers it. Default true.
-    package var compresses = true
-    /// Messages to clients are compressed if they have at least this many bytes. For smaller ones, the saving is not
-    /// worth the receiver's CPU time. Default 256.
-    package var compressionThreshold = 256
-    /// Whether to send a message to many sockets with one system call (io_uring). By default, the node uses io_uring
-    /// only if it is faster than one call per socket.
-    package var sendBatching = SendBatching.automatic
-    /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
-    package var connectionLimit = 100_000
-    /// How many connections beyond a connection limit still get an error response. Any further connection is closed at
-    /// once. Default 1,024.
-    package var connectionMargin = 1_024
-    /// Maximum number of connections per address, or nil for no limit. Further upgrades are refused with 503. Default
-    /// 10,000.
-    package var connectionsPerAddress: Int? = 10_000
-    /// Addresses exempt from the per-address limit. Default: loopback.
-    package var exemptAddresses = AddressBlock.loopback
-    /// Proxies whose `X-Forwarded-For` is trusted. Default none.
-    package var trustedProxies: [AddressBlock] = []
-    /// Maximum number of WebSocket upgrades per second, or nil for no limit. Further ones are refused with 503 and a
-    /// retry delay. Default 5,000.
-    package var upgradesPerSecond: Int? = 5_000
-    /// How many upgrades the node accepts in a burst. Default 10,000.
-    package var upgradeBurst = 10_000
     /// Maximum requests per second on an HTTP connection. Further ones are refused with 429. The default, nil, means no
     /// limit.
     package var requestsPerSecond: Int?
@@ -42,32 +17,6 @@ package struct FrontSettings: Sendable {
     package var requestBurst: Int?
     /// The memory limit of the process in bytes: see ``OutputGuard``. Default nil, which means no limit.
     package var memoryLimit: Int?
-    /// High watermark of a connection's output in bytes. Above it, live deliveries stop, and the client later catches
-    /// up from the log. Default 256 KiB.
-    package var outboundHighMark = 262_144
-    /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
-    package var outboundLowMark = 65_536
-    /// The limit for unread replies on a congested connection, in bytes. Above it, the node stops reading from the
-    /// client. Default 256 KiB.
-    package var unreadReplyLimit = 262_144
-    /// Maximum size of a request head in bytes. Larger ones are answered with 431. Default 16 KiB.
-    package var headLimit = RequestHead.defaultLimit
-    /// Maximum number of header lines of a request. Requests with more lines are answered with 431. Default 100.
-    package var headFieldLimit = 100
-    /// How long a new connection may take to finish the TLS handshake and send its first request head. Default 10 s.
-    package var headTimeout: Duration = .seconds(10)
-    /// Interval between pings. Default 30 s.
-    package var pingInterval: Duration = .seconds(30)
-    /// How long a client may stay silent after a ping before its connection is closed with 1008. The value is rounded
-    /// up to a multiple of `pingInterval`. Default 60 s.
-    package var pongTimeout: Duration = .seconds(60)
-    /// How long the node waits for the client to answer a close frame. Default 5 s.
-    package var closeTimeout: Duration = .seconds(5)
-    /// How long a streamed HTTP response (an SQL result or a trace) may continue after the client has half-closed the
-    /// connection. Default 5 s.
-    package var halfClosedLimit: Duration = .seconds(5)
-    /// Timeout for idle HTTP connections. Default 60 s.
-    package var idleTimeout: Duration = .seconds(60)
     /// When the node is drained, it moves its clients to other nodes gradually over this period. The operator can
     /// specify a different period. Default 5 s.
     package var drainWindow: Duration = .seconds(5)
@@ -87,14 +36,82 @@ package struct FrontSettings: Sendable {
     /// Reads the monotonic clock and the wall clock.
     package var clock: @Sendable () -> Now = systemClock
 
+    package var admission = AdmissionSettings()
+    package var output = OutputSettings()
+    package var timeouts = TimeoutSettings()
+
     package init() {}
+
+    /// Which connections and request heads the node accepts.
+    package struct AdmissionSettings: Sendable {
+        /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
+        package var connectionLimit = 100_000
+        /// How many connections beyond a connection limit still get an error response. Any further connection is closed
+        /// at once. Default 1,024.
+        package var connectionMargin = 1_024
+        /// Maximum number of connections per address, or nil for no limit. Further upgrades are refused with 503.
+        /// Default 10,000.
+        package var connectionsPerAddress: Int? = 10_000
+        /// Addresses exempt from the per-address limit. Default: loopback.
+        package var exemptAddresses = AddressBlock.loopback
+        /// Proxies whose `X-Forwarded-For` is trusted. Default none.
+        package var trustedProxies: [AddressBlock] = []
+        /// Maximum number of WebSocket upgrades per second, or nil for no limit. Further ones are refused with 503 and
+        /// a retry delay. Default 5,000.
+        package var upgradesPerSecond: Int? = 5_000
+        /// How many upgrades the node accepts in a burst. Default 10,000.
+        package var upgradeBurst = 10_000
+        /// Maximum size of a request head in bytes. Larger ones are answered with 431. Default 16 KiB.
+        package var headLimit = RequestHead.defaultLimit
+        /// Maximum number of header lines of a request. Requests with more lines are answered with 431. Default 100.
+        package var headFieldLimit = 100
+    }
+
+    /// How the node compresses, sends and queues the data for a client.
+    package struct OutputSettings: Sendable {
+        /// Whether to accept permessage-deflate if a client offers it. Default true.
+        package var compresses = true
+        /// Messages to clients are compressed if they have at least this many bytes. For smaller ones, the saving is
+        /// not worth the receiver's CPU time. Default 256.
+        package var compressionThreshold = 256
+        /// Whether to send a message to many sockets with one system call (io_uring). By default, the node uses
+        /// io_uring only if it is faster than one call per socket.
+        package var sendBatching = SendBatching.automatic
+        /// High watermark of a connection's output in bytes. Above it, live deliveries stop, and the client later
+        /// catches up from the log. Default 256 KiB.
+        package var highWatermark = 262_144
+        /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
+        package var lowWatermark = 65_536
+        /// The limit for unread replies on a congested connection, in bytes. Above it, the node stops reading from the
+        /// client. Default 256 KiB.
+        package let unreadReplyLimit = 262_144
+    }
+
+    /// How long the node waits for a client.
+    package struct TimeoutSettings: Sendable {
+        /// How long a new connection may take to finish the TLS handshake and send its first request head. Default 10
+        /// s.
+        package var head: Duration = .seconds(10)
+        /// Interval between pings. Default 30 s.
+        package var pingInterval: Duration = .seconds(30)
+        /// How long a client may stay silent after a ping before its connection is closed with 1008. The value is
+        /// rounded up to a multiple of `pingInterval`. Default 60 s.
+        package var pong: Duration = .seconds(60)
+        /// How long the node waits for the client to answer a close frame. Default 5 s.
+        package var close: Duration = .seconds(5)
+        /// How long a streamed HTTP response (an SQL result or a trace) may continue after the client has half-closed
+        /// the connection. Default 5 s.
+        package var halfClosed: Duration = .seconds(5)
+        /// Timeout for idle HTTP connections. Default 60 s.
+        package var idle: Duration = .seconds(60)
+    }
 
     /// Checks that the settings are consistent.
     func validate() {
-        precondition(outboundLowMark < outboundHighMark, "the low watermark must be below the high watermark")
-        precondition(compressionThreshold >= 1, "the compression threshold must be at least 1")
-        precondition(pongTimeout >= pingInterval, "the pong timeout must be at least one ping interval")
-        precondition(messageLimit > 0 && connectionLimit > 0, "limits must be positive")
+        precondition(output.lowWatermark < output.highWatermark, "the low watermark must be below the high watermark")
+        precondition(output.compressionThreshold >= 1, "the compression threshold must be at least 1")
+        precondition(timeouts.pong >= timeouts.pingInterval, "the pong timeout must be at least one ping interval")
+        precondition(messageLimit > 0 && admission.connectionLimit > 0, "limits must be positive")
     }
 }
 

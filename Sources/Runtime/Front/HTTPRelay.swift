@@ -82,7 +82,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         self.front = front
         self.shared = shared
         self.isSecure = isSecure
-        framing = RequestFraming(headLimit: front.confined?.settings.headLimit ?? RequestHead.defaultLimit)
+        framing = RequestFraming(headLimit: front.confined?.settings.admission.headLimit ?? RequestHead.defaultLimit)
     }
 
     func handlerAdded(context: ChannelHandlerContext) {
@@ -91,7 +91,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         let settings = front.confined?.settings ?? FrontSettings()
         let stream = HTTPStream(
             parent: context.channel, transport: self, isSecure: isSecure, budget: settings.requestBudget,
-            halfClosedLimit: settings.halfClosedLimit)
+            halfClosedLimit: settings.timeouts.halfClosed)
         self.stream = stream
         let holder = PermitHolder()
         permitHolder = holder

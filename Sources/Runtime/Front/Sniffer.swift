@@ -124,12 +124,12 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
             stopSniffing()
             return hand(input, to: negotiator.acceptSocket())
         }
-        let limit = loop.settings.headLimit
+        let limit = loop.settings.admission.headLimit
         guard endsLine || input.count >= limit else { return }
         do throws(HeadError) {
             guard let (head, consumed) = try RequestHead.parse(input, limit: limit) else { return }
             stopSniffing()
-            let lines = loop.settings.headFieldLimit
+            let lines = loop.settings.admission.headFieldLimit
             guard head.fields.count <= lines else { return refuseHead("\(lines) header lines") }
             func decide() {
                 guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }

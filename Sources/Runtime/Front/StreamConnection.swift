@@ -38,7 +38,7 @@ final class StreamConnection: ClientConnection {
     override func open(on transport: Transport) {
         // Limit how long sent bytes may stay unacknowledged. The client of a stream sends nothing, so the node needs
         // this timeout to notice that the client is gone.
-        let timeout = CInt(clamping: loop.settings.pongTimeout.milliseconds)
+        let timeout = CInt(clamping: loop.settings.timeouts.pong.milliseconds)
         transport.setOption(CInt(TCP_USER_TIMEOUT), at: CInt(IPPROTO_TCP), to: timeout)
         super.open(on: transport)
     }
@@ -140,7 +140,7 @@ final class StreamConnection: ClientConnection {
         guard stage == .open, head == nil else { return }
         guard isCongested else { return write(WireBytes(stream.heartbeat), frames: 0) }
         stalledHeartbeats += 1
-        guard loop.settings.pingInterval * stalledHeartbeats > loop.settings.pongTimeout else { return }
+        guard loop.settings.timeouts.pingInterval * stalledHeartbeats > loop.settings.timeouts.pong else { return }
         loop.counters[.unanswered] += 1
         recordEnd(because: "the client stopped reading")
         closeNow()

@@ -69,7 +69,8 @@ struct UpgradeNegotiator {
             return refuse(.draining, refusal, closing: true)
         }
         let acceptance: Handshake.Acceptance
-        switch Handshake.accept(head, subprotocols: endpoint.subprotocols, compresses: loop.settings.compresses) {
+        switch Handshake.accept(head, subprotocols: endpoint.subprotocols, compresses: loop.settings.output.compresses)
+        {
         case .failure(let refusal):
             loop.counters.refused[.handshake] += 1
             return .refuse(response: refusal.response(closing: closing), closing: closing)

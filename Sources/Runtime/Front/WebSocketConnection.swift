@@ -209,9 +209,9 @@ final class WebSocketConnection: DuplexConnection {
     override func ping() {
         // Skip the ping while reading is paused, because the node would not see the pong.
         guard stage == .open, !isHeld, !isMoving else { return }
-        guard loop.settings.pingInterval * unansweredPings < loop.settings.pongTimeout else {
+        guard loop.settings.timeouts.pingInterval * unansweredPings < loop.settings.timeouts.pong else {
             loop.counters[.unanswered] += 1
-            return close(.policyViolation, "no pong within \(loop.settings.pongTimeout.components.seconds) s")
+            return close(.policyViolation, "no pong within \(loop.settings.timeouts.pong.components.seconds) s")
         }
         unansweredPings += 1
         var frame: [UInt8] = []

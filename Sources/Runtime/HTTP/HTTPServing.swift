@@ -29,11 +29,11 @@ struct HTTPServing: Sendable {
         let responder = router.buildResponder()
         let configuration = HTTP1Channel.Configuration(
             additionalChannelHandlers: [
-                ResponseEnds(), HTTPWatch(fronts: rest.fronts, idleTimeout: settings.idleTimeout.timeAmount),
+                ResponseEnds(), HTTPWatch(fronts: rest.fronts, idleTimeout: settings.timeouts.idle.timeAmount),
             ],
             httpDecoderConfiguration: HTTP1Channel.Configuration.DecoderConfiguration(
-                maxHeaderFieldSize: settings.headLimit, maxHeaderListSize: settings.headLimit,
-                maxHeaderFieldCount: settings.headFieldLimit))
+                maxHeaderFieldSize: settings.admission.headLimit, maxHeaderListSize: settings.admission.headLimit,
+                maxHeaderFieldCount: settings.admission.headFieldLimit))
         let http = HTTP1Channel(
             responder: { request, writer, channel in
                 let isOpen = gate.admitRequest()

@@ -16,9 +16,10 @@ extension FrontSettings {
     /// Some descriptors are reserved for log files and peers. Others are reserved for clients that exceed the limit,
     /// because the node must accept a connection before it can send a refusal.
     package mutating func fit(descriptors: Int) {
-        connectionMargin = min(connectionMargin, descriptors / 8)
+        admission.connectionMargin = min(admission.connectionMargin, descriptors / 8)
         let others = min(256, descriptors / 4) + BusSettings.unauthenticatedLimit(descriptors: descriptors)
-        connectionLimit = min(connectionLimit, max(1, descriptors - connectionMargin - others))
+        admission.connectionLimit = min(
+            admission.connectionLimit, max(1, descriptors - admission.connectionMargin - others))
     }
 }
 

@@ -227,10 +227,10 @@ package enum Node {
         settings.drainWindow = configuration.drainWindow
         let descriptors = raiseDescriptorLimit()
         settings.fit(descriptors: descriptors)
-        if settings.connectionLimit < configuration.limits.connections {
+        if settings.admission.connectionLimit < configuration.limits.connections {
             logger.notice(
                 "fewer connections are possible than limits.connections: the system allows too few open files",
-                metadata: ["connections": "\(settings.connectionLimit)", "files": "\(descriptors)"])
+                metadata: ["connections": "\(settings.admission.connectionLimit)", "files": "\(descriptors)"])
         }
         return settings
     }

@@ -96,10 +96,10 @@ struct MachineChecks {
         getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
         let files = Int(clamping: limit.rlim_max)
         var settings = FrontSettings(configuration)
-        let wanted = settings.connectionLimit
+        let wanted = settings.admission.connectionLimit
         settings.fit(descriptors: files)
-        guard settings.connectionLimit < wanted else { return .ok("open files", "\(files) are allowed") }
-        let message = "\(files) are allowed, enough for \(settings.connectionLimit) of \(wanted) connections"
+        guard settings.admission.connectionLimit < wanted else { return .ok("open files", "\(files) are allowed") }
+        let message = "\(files) are allowed, enough for \(settings.admission.connectionLimit) of \(wanted) connections"
         let remedy =
             "Raise the hard limit to \(wanted + wanted / 8): LimitNOFILE= in the systemd unit, or nofile in /etc/security/limits.conf. "
             + "Or lower limits.connections."

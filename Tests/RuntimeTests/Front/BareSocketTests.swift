@@ -27,8 +27,12 @@ struct BareSocketTests {
         [false, true])
     func limits(readsSlowly: Bool, limitsAddress: Bool) async throws {
         var settings = FrontSettings()
-        settings.trustedProxies = AddressBlock.loopback
-        if limitsAddress { settings.connectionsPerAddress = 1 } else { settings.connectionLimit = 1 }
+        settings.admission.trustedProxies = AddressBlock.loopback
+        if limitsAddress {
+            settings.admission.connectionsPerAddress = 1
+        } else {
+            settings.admission.connectionLimit = 1
+        }
         try await FrontFixture.run(settings: settings) { fixture in
             let (loop, port) = (fixture.front.ports[0], fixture.listener.hostPort.port)
             let topic = try TopicName("news")

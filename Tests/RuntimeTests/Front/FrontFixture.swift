@@ -84,9 +84,11 @@ extension FrontSettings {
     /// itself stay unchanged.
     fileprivate mutating func waitForBusyClients() {
         let (usual, long) = (FrontSettings(), Duration.seconds(3_600))
-        if headTimeout == usual.headTimeout { headTimeout = long }
-        if idleTimeout == usual.idleTimeout { idleTimeout = long }
-        if pingInterval == usual.pingInterval { (pingInterval, pongTimeout) = (long, long) }
+        if timeouts.head == usual.timeouts.head { timeouts.head = long }
+        if timeouts.idle == usual.timeouts.idle { timeouts.idle = long }
+        if timeouts.pingInterval == usual.timeouts.pingInterval {
+            (timeouts.pingInterval, timeouts.pong) = (long, long)
+        }
     }
 }
 

@@ -74,7 +74,7 @@ struct FrontTests {
             }
         }
         var settings = FrontSettings()
-        settings.connectionLimit = 1
+        settings.admission.connectionLimit = 1
         try await FrontFixture.run(settings: settings) { fixture in
             try await connected(fixture) { _ in
                 try await fixture.connect { connection in
@@ -124,7 +124,7 @@ struct FrontTests {
     @Test("closes its side after the close frame for a violation, without waiting for an answer")
     func failing() async throws {
         var settings = FrontSettings()
-        settings.closeTimeout = .seconds(3_600)
+        settings.timeouts.close = .seconds(3_600)
         try await FrontFixture.run(settings: settings) { fixture in
             let violations: [[UInt8]] = [
                 [0x81, 0x02, 0x68, 0x69], [0x83, 0x80, 0, 0, 0, 0], [0x81, 0x81, 0, 0, 0, 0, 0xFF],

@@ -217,7 +217,7 @@ struct PersistentConnectionTests {
     @Test("cancels the query of a client that has closed its side")
     func abandonedQuery() async throws {
         var settings = FrontSettings()
-        settings.halfClosedLimit = .milliseconds(1)
+        settings.timeouts.halfClosed = .milliseconds(1)
         try await FrontFixture.run(settings: settings) { fixture in
             try await fixture.connect { connection in
                 let body = #"{"sql":"SELECT 'endless'"}"#
@@ -235,7 +235,7 @@ struct PersistentConnectionTests {
     @Test("does not cancel a query because its request has Connection: close")
     func lastQuery() async throws {
         var settings = FrontSettings()
-        settings.halfClosedLimit = .milliseconds(1)
+        settings.timeouts.halfClosed = .milliseconds(1)
         let body = #"{"sql":"SELECT 'endless'"}"#
         let post = "POST /api/v1/query HTTP/1.1\r\nHost: x\r\nContent-Length: \(body.utf8.count)\r\n"
         try await FrontFixture.run(settings: settings) { fixture in

@@ -61,9 +61,9 @@ struct StreamIntegrityTests {
         arguments: [1, 3], [SendBatching.always, .never])
     func integrity(topicCount: Int, batching: SendBatching) async throws {
         var settings = FrontSettings()
-        settings.sendBatching = batching
-        settings.outboundHighMark = 1 << 30  // large enough that no reader falls behind
-        settings.outboundLowMark = 1 << 20
+        settings.output.sendBatching = batching
+        settings.output.highWatermark = 1 << 30  // large enough that no reader falls behind
+        settings.output.lowWatermark = 1 << 20
         let topics = (0..<topicCount).map { "news/\($0)" }
         let expected = sizes(400, UInt64(topicCount)).enumerated().map { payload($0.offset, $0.element) }
         try await FrontFixture.run(settings: settings) { fixture in
@@ -116,7 +116,7 @@ struct StreamIntegrityTests {
         arguments: [SendBatching.always, .never])
     func reusedDescriptors(batching: SendBatching) async throws {
         var settings = FrontSettings()
-        settings.sendBatching = batching
+        settings.output.sendBatching = batching
         try await FrontFixture.run(settings: settings) { fixture in
             let port = fixture.front.ports[0]
             _ = await port.perform(.createTopic(Command.CreateTopic(name: try TopicName("news"))), as: admin)

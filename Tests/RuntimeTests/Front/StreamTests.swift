@@ -123,8 +123,8 @@ struct StreamTests {
     @Test("stays alive through comments, and tells the client where to reconnect when the node drains")
     func drain() async throws {
         var settings = FrontSettings()
-        settings.pingInterval = .milliseconds(300)
-        settings.pongTimeout = .seconds(60)
+        settings.timeouts.pingInterval = .milliseconds(300)
+        settings.timeouts.pong = .seconds(60)
         try await FrontFixture.run(settings: settings) { fixture in
             try await fixture.connect { connection in
                 try await connection.send("GET /events?topics=%23 HTTP/1.1\r\nHost: x\r\n\r\n")

@@ -17,7 +17,9 @@ final class AdmissionControl: Sendable {
         uncounted = ConnectionPermit(counter)
         let now = settings.clock().monotonic
         limiter = Mutex(
-            settings.upgradesPerSecond.map { UpgradeRateLimiter(burst: settings.upgradeBurst, perSecond: $0, at: now) })
+            settings.admission.upgradesPerSecond.map {
+                UpgradeRateLimiter(burst: settings.admission.upgradeBurst, perSecond: $0, at: now)
+            })
     }
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
@@ -29,8 +31,8 @@ final class AdmissionControl: Sendable {
         let count = counter.enter()
         let ofAddress = address.map(counter.enter) ?? 0
         let permit = address.map { ConnectionPermit(counter, address: $0) } ?? uncounted
-        let (limit, margin) = (settings.connectionsPerAddress ?? .max, settings.connectionMargin)
-        if count - margin <= settings.connectionLimit, ofAddress - margin <= limit { return permit }
+        let (limit, margin) = (settings.admission.connectionsPerAddress ?? .max, settings.admission.connectionMargin)
+        if count - margin <= settings.admission.connectionLimit, ofAddress - margin <= limit { return permit }
         permit.end()
         return nil
     }
@@ -45,10 +47,11 @@ final class AdmissionControl: Sendable {
         var pause: Duration {
             UpgradeRefusal.pause + .milliseconds(Int64.random(in: 0..<UpgradeRefusal.pause.milliseconds))
         }
-        if counter.total > settings.connectionLimit { return (.connections, pause) }
-        if let limit = settings.connectionsPerAddress, let peer = transport.peer {
+        if counter.total > settings.admission.connectionLimit { return (.connections, pause) }
+        if let limit = settings.admission.connectionsPerAddress, let peer = transport.peer {
             if isProxy(peer) {
-                guard admit(forwardedAddress(lines, through: settings.trustedProxies), limit, transport) else {
+                guard admit(forwardedAddress(lines, through: settings.admission.trustedProxies), limit, transport)
+                else {
                     return (.address, pause)
                 }
             } else if isCounted(peer), counter.count(of: peer.subscriber) > limit {
@@ -84,8 +87,9 @@ final class AdmissionControl: Sendable {
     func beginRequest(from peer: NetworkAddress?, forwardedFor lines: @autoclosure () -> [String]) throws(Refusal)
         -> NetworkAddress?
     {
-        guard let limit = settings.connectionsPerAddress, let peer, isProxy(peer),
-            let counted = countedAddress(ofForwarded: forwardedAddress(lines(), through: settings.trustedProxies))
+        guard let limit = settings.admission.connectionsPerAddress, let peer, isProxy(peer),
+            let counted = countedAddress(
+                ofForwarded: forwardedAddress(lines(), through: settings.admission.trustedProxies))
         else { return nil }
         guard counter.enter(counted) > limit else { return counted }
         counter.leave(counted)
@@ -96,18 +100,20 @@ final class AdmissionControl: Sendable {
 
     /// The key for the per-address limit of a client behind a proxy; nil if the client's address is unknown or exempt.
     private func countedAddress(ofForwarded address: NetworkAddress?) -> NetworkAddress? {
-        guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return nil }
+        guard let address, !settings.admission.exemptAddresses.contains(where: { $0.contains(address) }) else {
+            return nil
+        }
         return address.subscriber
     }
 
     private func isProxy(_ address: NetworkAddress) -> Bool {
-        settings.trustedProxies.contains { $0.contains(address) }
+        settings.admission.trustedProxies.contains { $0.contains(address) }
     }
 
     /// Whether connections from `address` count towards the per-address limit. A trusted proxy's address is not
     /// counted, because the limit applies to each of the proxy's clients instead.
     private func isCounted(_ address: NetworkAddress) -> Bool {
-        settings.connectionsPerAddress != nil && !isProxy(address)
-            && !settings.exemptAddresses.contains { $0.contains(address) }
+        settings.admission.connectionsPerAddress != nil && !isProxy(address)
+            && !settings.admission.exemptAddresses.contains { $0.contains(address) }
     }
 }

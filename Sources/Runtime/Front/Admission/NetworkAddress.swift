@@ -123,8 +123,8 @@ extension FrontSettings {
     /// from a trusted proxy, it is the address from `X-Forwarded-For`.
     func clientAddress(_ peer: NetworkAddress?, forwardedFor lines: [String]) -> NetworkAddress? {
         guard let peer else { return nil }
-        guard trustedProxies.contains(where: { $0.contains(peer) }) else { return peer.subscriber }
-        return (forwardedAddress(lines, through: trustedProxies) ?? peer).subscriber
+        guard admission.trustedProxies.contains(where: { $0.contains(peer) }) else { return peer.subscriber }
+        return (forwardedAddress(lines, through: admission.trustedProxies) ?? peer).subscriber
     }
 }
 

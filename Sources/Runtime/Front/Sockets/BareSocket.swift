@@ -94,7 +94,7 @@ final class BareSocket: PolledSocket {
             let opened = try ClientBootstrap(group: loop.eventLoop).withConnectedSocket(descriptor).completedValue()
             channel = opened
             let marks = ChannelOptions.Types.WriteBufferWaterMark(
-                low: loop.settings.outboundLowMark, high: loop.settings.outboundHighMark)
+                low: loop.settings.output.lowWatermark, high: loop.settings.output.highWatermark)
             let options = opened.syncOptions
             try options?.setOption(.writeBufferWaterMark, value: marks)
             try options?.setOption(.recvAllocator, value: TransientReceiveAllocator())
