@@ -55,7 +55,7 @@ package struct AuditQuota {
         guard now != hour || isLast else { return [] }
         hour = now
         return shares.filter { !$0.value.counted.isEmpty }.sorted { $0.key < $1.key }.map { user, share in
-            shares[user]!.counted = [:]
+            shares[existing: user].counted = [:]
             let counts = share.counted.sorted { $0.key.rawValue < $1.key.rawValue }.map {
                 "\($0.value) \($0.key.rawValue)"
             }

@@ -134,7 +134,9 @@ final class CatchUp {
             let name = context.topics[ifKnown: topic]?.name
         else { return }
         let from = max(gap.from, seen + 1)
-        if from > seen + 1 { context.sessions[sessionIndex].feeds[topic]!.unseen.advance(gap.partition, to: from - 1) }
+        if from > seen + 1 {
+            context.sessions[sessionIndex].feeds[existing: topic].unseen.advance(gap.partition, to: from - 1)
+        }
         feeds.sendCursorNotice(sessionIndex, topic, &turn)
         context.counters[.gaps] += 1
         let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
@@ -175,7 +177,7 @@ final class CatchUp {
         if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
         for topic in context.sessions[sessionIndex].feeds.keys.sorted() {
             let heads = context.topics[topic].heads
-            switch context.sessions[sessionIndex].feeds[topic]!.stage {
+            switch context.sessions[sessionIndex].feeds[existing: topic].stage {
             case .reading: continue
             case .listed:
                 let reading = TopicFeed.Reading(cursor: heads, after: context.topics.deliveredThrough)

@@ -112,7 +112,7 @@ package struct ConsumerReader {
     /// - Returns: the rest of the backlog; nil if it must be read from the log.
     mutating func joinLive(_ topic: TopicIndex, _ topics: inout Topics) -> [Sequenced]? {
         let name = topics[topic].name
-        let (backlog, cursor) = (backlogs[name]!, cursors[name] ?? Cursor())
+        let (backlog, cursor) = (backlogs[existing: name], cursors[name] ?? Cursor())
         var rest: [Sequenced] = []
         if backlog.after < topics[topic].lastSequence, !topics[topic].isCovered(by: cursor) {
             guard backlog.isBuffered(in: topics[topic]), let recent = topics[topic].recent.after(backlog.after),
@@ -131,12 +131,12 @@ package struct ConsumerReader {
     /// Returns the read mode for the next page of a topic's backlog.
     mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
         let name = topics[topic].name
-        if !backlogs[name]!.isBuffered(in: topics[topic]) { topics.addReader(of: topic) }
-        backlogs[name]!.bufferedGeneration = topics[topic].definition.generation
+        if !backlogs[existing: name].isBuffered(in: topics[topic]) { topics.addReader(of: topic) }
+        backlogs[existing: name].bufferedGeneration = topics[topic].definition.generation
         turns.remove(name)
         turns.append(name)
         return .following(
-            cursor: cursors[name] ?? Cursor(), after: backlogs[name]!.after, through: topics.deliveredThrough)
+            cursor: cursors[name] ?? Cursor(), after: backlogs[existing: name].after, through: topics.deliveredThrough)
     }
 
     package mutating func readStarted(_ id: ReadID, for purpose: Purpose) { running = (id, purpose) }

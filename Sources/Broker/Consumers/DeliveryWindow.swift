@@ -94,11 +94,11 @@ package struct DeliveryWindow {
     package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
     {
         let number = queue.removeFirst()
-        deliveries[number]!.markSent(until: deadline, to: member, of: user)
-        let size = deliveries[number]!.size
+        deliveries[existing: number].markSent(until: deadline, to: member, of: user)
+        let size = deliveries[existing: number].size
         if let user { shares?.add(bytes: size, to: user) }
         // If the message came from a group, free it now. This consumer never resends it; the group's dispatcher does.
-        if deliveries[number]!.assignment != nil { deliveries[number]!.item = nil }
+        if deliveries[existing: number].assignment != nil { deliveries[existing: number].item = nil }
         nextTimeout = min(nextTimeout, deadline)
     }
 
@@ -120,7 +120,7 @@ package struct DeliveryWindow {
     }
 
     private mutating func noteLoaded(_ number: UInt16) {
-        if shares != nil, loaded.insert(number).inserted { loadedBytes += deliveries[number]!.size }
+        if shares != nil, loaded.insert(number).inserted { loadedBytes += deliveries[existing: number].size }
     }
 
     mutating func setStage(_ stage: PendingDelivery.Stage, of number: UInt16) { deliveries[number]?.stage = stage }
@@ -130,15 +130,15 @@ package struct DeliveryWindow {
     /// - Parameter wasDeclined: true if the last attempt never reached a client.
     package mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
-        deliveries[number]!.deadline = nil
-        deliveries[number]!.member = nil
-        if let user = deliveries[number]!.user.take() { shares?.remove(bytes: delivery.size, from: user) }
-        if wasDeclined { deliveries[number]!.wasSent = delivery.isRepeat }
+        deliveries[existing: number].deadline = nil
+        deliveries[existing: number].member = nil
+        if let user = deliveries[existing: number].user.take() { shares?.remove(bytes: delivery.size, from: user) }
+        if wasDeclined { deliveries[existing: number].wasSent = delivery.isRepeat }
         enqueue(delivery.id)
     }
 
     private mutating func enqueue(_ id: PendingDelivery.ID) {
-        queue.insert(id.number, at: queue.firstIndex { deliveries[$0]!.id.serial > id.serial } ?? queue.count)
+        queue.insert(id.number, at: queue.firstIndex { deliveries[existing: $0].id.serial > id.serial } ?? queue.count)
     }
 
     /// The deliveries in flight that meet a condition. The newest comes first, which makes requeuing them cheap.
@@ -160,14 +160,14 @@ package struct DeliveryWindow {
     /// Frees the memory of all messages. The deliveries stay in the window, but each message must be reloaded from the
     /// log before it can be sent.
     mutating func unloadMessages() {
-        for number in loaded { deliveries[number]!.item = nil }
+        for number in loaded { deliveries[existing: number].item = nil }
         (loaded, loadedBytes) = ([], 0)
     }
 
     func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
 
     /// Sets ``next`` aside: the delivery stays out of the queue until ``requeueSetAside(of:)`` is called for its topic.
-    mutating func setNextAside() { aside.append(deliveries[queue.removeFirst()]!) }
+    mutating func setNextAside() { aside.append(deliveries[existing: queue.removeFirst()]) }
 
     /// Puts a topic's set-aside deliveries back into the queue. If `topic` is nil, does this for all topics.
     mutating func requeueSetAside(of topic: TopicName? = nil) {
@@ -181,7 +181,7 @@ package struct DeliveryWindow {
     /// reading them again causes no duplicates.
     mutating func removeExcess() -> [PendingDelivery]? {
         guard aside.isOverfull else { return nil }
-        let fresh = aside.largest { !deliveries[$0.number]!.wasAssigned }
+        let fresh = aside.largest { !deliveries[existing: $0.number].wasAssigned }
         guard let topic = fresh ?? aside.largest(containing: { _ in true }) else { return nil }
         let excess = (aside.ids(of: topic).map(\.number) + queue).compactMap { number in
             deliveries[number].flatMap { $0.topic == topic && (fresh == nil || !$0.wasAssigned) ? $0 : nil }
@@ -205,7 +205,7 @@ package struct DeliveryWindow {
     package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
-        let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
+        let queued = queue.lazy.map { deliveries[existing: $0] }.filter { $0.assignment == nil }
         return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
     }
 
@@ -223,7 +223,7 @@ package struct DeliveryWindow {
     /// Returns the queued deliveries whose messages can be loaded in the same log read as `first`. Looks only at the
     /// front of the queue.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
-        queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
+        queue.prefix(ConsumerLimits.readAhead).map { deliveries[existing: $0] }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }
             .filter { $0.offset >= first.offset }
     }
@@ -231,11 +231,11 @@ package struct DeliveryWindow {
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
         // The delivery may have been set aside during the read. Do not load it then, because the size of a delivery
         // must not change while it is set aside.
-        guard !aside.contains(deliveries[number]!.topic) else { return }
-        bytes += item.record.payloadCount - deliveries[number]!.size
-        deliveries[number]!.item = item
-        deliveries[number]!.size = item.record.payloadCount
-        deliveries[number]!.subscriptions = subscriptions
+        guard !aside.contains(deliveries[existing: number].topic) else { return }
+        bytes += item.record.payloadCount - deliveries[existing: number].size
+        deliveries[existing: number].item = item
+        deliveries[existing: number].size = item.record.payloadCount
+        deliveries[existing: number].subscriptions = subscriptions
         noteLoaded(number)
     }
 }

@@ -48,7 +48,7 @@ final class GroupMemberHandler {
         let outdated = heldDeliveries.topics.filter(context.isOutdated)
         let ready = heldDeliveries.remove(where: { entry in
             let record = entry.delivery.record
-            return record.seen <= positions[record.origin]!
+            return record.seen <= positions[existing: record.origin]
                 && record.message.map { outdated.contains($0.topic) } != true
         })
         let expired = heldDeliveries.remove(where: { $0.deadline <= now })
@@ -138,7 +138,7 @@ final class GroupMemberHandler {
         }
         if context.sessions[sessionIndex].feeds[topic] != nil {
             let passed = memberships.reportPassedOffsets(
-                &context.sessions[sessionIndex].feeds[topic]!.unseen, before: message.offset,
+                &context.sessions[sessionIndex].feeds[existing: topic].unseen, before: message.offset,
                 of: work.item.record.partition(of: message), connection, in: name)
             if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }
         }

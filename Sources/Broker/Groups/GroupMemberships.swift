@@ -64,13 +64,13 @@ package struct GroupMemberships {
         guard before?.announcement != announcement else { return }
         if before == nil { counts.add(to: connection, user: participant.user) }
         if before?.key == key {
-            clients[connection]!.groups[topic]!.announcement = announcement
-            clients[connection]!.groups[topic]!.ackTimeout = max(before!.ackTimeout, ackTimeout)
+            clients[existing: connection].groups[existing: topic].announcement = announcement
+            clients[existing: connection].groups[existing: topic].ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
             // The connection may be switching from another group on this topic. Forget its unacknowledged messages,
             // because the old group gives them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
-            clients[connection]!.groups[topic] = Membership(
+            clients[existing: connection].groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
         }
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: announcement)
@@ -81,9 +81,9 @@ package struct GroupMemberships {
     ///
     /// - Parameter heads: the topic's latest offsets, as sent to the client in the reply to its subscription.
     package mutating func activate(in topic: TopicName, _ connection: ConnectionID, heads: Cursor?) {
-        guard !clients[connection]!.groups[topic]!.isLive else { return }
-        clients[connection]!.groups[topic]!.isLive = true
-        if let heads { clients[connection]!.groups[topic]!.reported = heads }
+        guard !clients[existing: connection].groups[existing: topic].isLive else { return }
+        clients[existing: connection].groups[existing: topic].isLive = true
+        if let heads { clients[existing: connection].groups[existing: topic].reported = heads }
     }
 
     /// Removes a connection from its group in a topic. Messages that it has not acknowledged go to other members.
@@ -128,8 +128,8 @@ package struct GroupMemberships {
     package mutating func add(_ work: GroupDelivery, _ turn: inout Turn) -> UInt64 {
         let (connection, topic) = (work.connection, work.key.topic)
         let number = turn.nextNumber()
-        let deadline = turn.now.monotonic + clients[connection]!.groups[topic]!.ackTimeout
-        clients[connection]!.work.insert(.init(id: work.id, topic: topic, deadline: deadline), as: number)
+        let deadline = turn.now.monotonic + clients[existing: connection].groups[existing: topic].ackTimeout
+        clients[existing: connection].work.insert(.init(id: work.id, topic: topic, deadline: deadline), as: number)
         turn.expire(.openDelivery(connection, number), at: deadline)
         return number
     }
@@ -143,16 +143,16 @@ package struct GroupMemberships {
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName
     ) -> Cursor {
-        let reported = clients[connection]!.groups[topic]!.reported[partition]
+        let reported = clients[existing: connection].groups[existing: topic].reported[partition]
         var passed = unseen.offsets
         unseen = Cursor()
         if let last = passed[partition], last >= offset {
             passed[partition] = offset - 1 > reported ? offset - 1 : nil
             if last > offset { unseen.advance(partition, to: last) }
         }
-        clients[connection]!.groups[topic]!.reported.advance(partition, to: offset)
+        clients[existing: connection].groups[existing: topic].reported.advance(partition, to: offset)
         for (partition, offset) in passed {
-            clients[connection]!.groups[topic]!.reported.advance(partition, to: offset)
+            clients[existing: connection].groups[existing: topic].reported.advance(partition, to: offset)
         }
         return Cursor(passed)
     }
@@ -202,7 +202,7 @@ package struct GroupMemberships {
     /// Updates a connection's state, and removes the state if it is then empty.
     private mutating func edit(_ connection: ConnectionID, _ change: (inout Client) -> Void) {
         guard clients[connection] != nil else { return }
-        change(&clients[connection]!)
-        if clients[connection]!.isEmpty { clients[connection] = nil }
+        change(&clients[existing: connection])
+        if clients[existing: connection].isEmpty { clients[connection] = nil }
     }
 }

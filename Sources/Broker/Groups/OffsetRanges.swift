@@ -79,7 +79,9 @@ package struct OffsetRanges: Equatable {
     /// Keeps only the longest ranges. Among ranges of equal length, it keeps the first ones.
     mutating func keepLongest(_ limit: Int) {
         guard count > limit else { return }
-        let all = partitions.flatMap { partition in sets[partition]!.ranges.map { (partition: partition, range: $0) } }
+        let all = partitions.flatMap { partition in
+            sets[existing: partition].ranges.map { (partition: partition, range: $0) }
+        }
         let longest = all.sorted {
             let (left, right) = ($0.range.upperBound - $0.range.lowerBound, $1.range.upperBound - $1.range.lowerBound)
             return (right, $0.partition, $0.range.lowerBound) < (left, $1.partition, $1.range.lowerBound)
@@ -105,7 +107,7 @@ extension OffsetRanges {
             writer.u64(partition.origin.node.rawValue)
             writer.u64(partition.origin.epoch.rawValue)
             writer.varint(UInt64(partition.generation))
-            let ranges = sets[partition]!.ranges
+            let ranges = sets[existing: partition].ranges
             writer.varint(UInt64(ranges.count))
             var end: UInt64 = 0
             for range in ranges {

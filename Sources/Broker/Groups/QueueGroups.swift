@@ -100,7 +100,7 @@ package struct QueueGroups {
             guard !key.acknowledges else { return }
             startWithoutRecord(key, topics)
         } else {
-            dispatchers[key]!.addMember(member)
+            dispatchers[existing: key].addMember(member)
         }
         // A group expires unless its record is rewritten regularly. Now that the group has a member, check soon whether
         // a rewrite is due.
@@ -112,7 +112,7 @@ package struct QueueGroups {
         _ session: String, of key: GroupKey, _ topics: inout Topics, _ turn: inout Turn
     ) {
         guard dispatchers[key] != nil else { return }
-        for (number, flight) in dispatchers[key]!.removeMember(session) {
+        for (number, flight) in dispatchers[existing: key].removeMember(session) {
             removeInFlight(number, flight, &turn)
             redeliver(flight.work, of: key, because: "the member left without acknowledging it", &turn)
         }
@@ -126,7 +126,7 @@ package struct QueueGroups {
         dispatchers[key] = GroupDispatcher(
             key: key, generation: state.definition.generation, readThrough: state.heads,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
-        dispatchers[key]!.isCaughtUp = true
+        dispatchers[existing: key].isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
 
@@ -159,10 +159,10 @@ package struct QueueGroups {
     /// stream, and reads the message from the log later.
     package mutating func offer(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
         if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
-        for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[key]!.isCaughtUp {
+        for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[existing: key].isCaughtUp {
             // If the group has no members or its queue is full, do not queue the message. The group reads it from the
             // log later.
-            if dispatchers[key]!.members.isEmpty || dispatchers[key]!.isFull(waitingLimits) {
+            if dispatchers[existing: key].members.isEmpty || dispatchers[existing: key].isFull(waitingLimits) {
                 fallBehind(key, after: item.sequence - 1, &topics)
             } else {
                 enqueue(item, message, of: key, &turn)
@@ -175,26 +175,27 @@ package struct QueueGroups {
 
     private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
-        guard message.generation == dispatchers[key]!.generation,
-            message.offset > dispatchers[key]!.readThrough[partition]
+        guard message.generation == dispatchers[existing: key].generation,
+            message.offset > dispatchers[existing: key].readThrough[partition]
         else { return }
-        dispatchers[key]!.readThrough.advance(partition, to: message.offset)
+        dispatchers[existing: key].readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
         // Skip table rows. Groups do not enforce per-row read permissions, so a row could leak to a member or to the
         // dead-letter topic.
         guard message.row == nil, !item.isLost, !item.isSilent || item.isEarlierCopy,
-            !dispatchers[key]!.skipped.contains(message.offset, of: partition),
+            !dispatchers[existing: key].skipped.contains(message.offset, of: partition),
             !key.acknowledges || !records.isSettled(message.offset, of: partition, key)
         else { return }
-        dispatchers[key]!.append(GroupDispatcher.Work(item: item, partition: partition, offset: message.offset))
+        dispatchers[existing: key].append(
+            GroupDispatcher.Work(item: item, partition: partition, offset: message.offset))
     }
 
     /// Stops following the live stream. The group reads the next messages from the log.
     private mutating func fallBehind(_ key: GroupKey, after sequence: UInt64, _ topics: inout Topics) {
         guard let topic = topics.index(of: key.topic) else { return }
-        dispatchers[key]!.isCaughtUp = false
-        dispatchers[key]!.after = sequence
+        dispatchers[existing: key].isCaughtUp = false
+        dispatchers[existing: key].after = sequence
         topics.addReader(of: topic)
     }
 
@@ -209,7 +210,7 @@ package struct QueueGroups {
         if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.readThrough) {
             guard let recent = state.recent.after(dispatcher.after) else {
                 let id = turn.newRead(for: .group(key))
-                dispatchers[key]!.read = id
+                dispatchers[existing: key].read = id
                 let mode = TopicRead.Mode.following(
                     cursor: dispatcher.readThrough, after: dispatcher.after, through: topics.deliveredThrough)
                 return turn.emit(
@@ -224,7 +225,7 @@ package struct QueueGroups {
                 if let message = item.record.message { enqueue(item, message, of: key, &turn) }
             }
         }
-        dispatchers[key]!.isCaughtUp = true
+        dispatchers[existing: key].isCaughtUp = true
         topics.removeReader(of: topic)
         dispatch(key, &topics, &turn)
     }
@@ -234,7 +235,7 @@ package struct QueueGroups {
         _ id: ReadID, _ key: GroupKey, _ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn
     ) {
         guard dispatchers[key]?.read == id else { return }
-        dispatchers[key]!.read = nil
+        dispatchers[existing: key].read = nil
         guard case .success(let page) = result else {
             // Retry the read in the next round of scheduled work, which runs after `retryDelay` at the latest.
             groupsWithWork.insert(key)
@@ -243,8 +244,10 @@ package struct QueueGroups {
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }
-        for (partition, offset) in page.cursor.offsets { dispatchers[key]!.readThrough.advance(partition, to: offset) }
-        dispatchers[key]!.after = max(dispatchers[key]!.after, page.reached)
+        for (partition, offset) in page.cursor.offsets {
+            dispatchers[existing: key].readThrough.advance(partition, to: offset)
+        }
+        dispatchers[existing: key].after = max(dispatchers[existing: key].after, page.reached)
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
     }
@@ -259,18 +262,18 @@ package struct QueueGroups {
             groupsWithWork.insert(key)
             return
         }
-        while let work = dispatchers[key]!.next() {
+        while let work = dispatchers[existing: key].next() {
             if let expiry = work.item.record.message?.expiry, expiry <= turn.now.wall {
                 noteProgress(of: key, &turn)
                 continue
             }
             let limits = (messages: settings.groups.window, bytes: settings.groups.windowBytes)
             guard
-                let address = dispatchers[key]!.chooseMember(
+                let address = dispatchers[existing: key].chooseMember(
                     for: work, within: limits, avoiding: unreachable, at: turn.now.monotonic)
             else {
-                dispatchers[key]!.requeue(work)
-                if let time = dispatchers[key]!.nextWake {
+                dispatchers[existing: key].requeue(work)
+                if let time = dispatchers[existing: key].nextWake {
                     groupsWithWork.insert(key)
                     wake(at: time, &turn)
                 }
@@ -287,8 +290,8 @@ package struct QueueGroups {
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1
-        let deadline = turn.now.monotonic + dispatchers[key]!.members[address.session]!.ackTimeout
-        dispatchers[key]!.markInFlight(given, to: address, as: number, until: deadline)
+        let deadline = turn.now.monotonic + dispatchers[existing: key].members[address.session]!.ackTimeout
+        dispatchers[existing: key].markInFlight(given, to: address, as: number, until: deadline)
         groupsOfDeliveries[number] = key
         turn.expire(.flight(number), at: deadline)
         let peerMessage = GroupDelivery(
@@ -304,7 +307,7 @@ package struct QueueGroups {
     {
         guard let (key, work) = revoke(id, from: session, &turn) else { return }
         if work.isHandedOver {
-            dispatchers[key]!.lateAcknowledgements.insert(
+            dispatchers[existing: key].lateAcknowledgements.insert(
                 after: work.offset - 1, through: work.offset, of: work.partition)
         }
         noteProgress(of: key, &turn)
@@ -317,8 +320,8 @@ package struct QueueGroups {
         guard let (key, given) = revoke(id, from: session, &turn) else { return }
         var work = given
         work.attempts -= 1
-        dispatchers[key]!.putBack(work)
-        dispatchers[key]!.pause(session, until: turn.now.monotonic + settings.groups.pause)
+        dispatchers[existing: key].putBack(work)
+        dispatchers[existing: key].pause(session, until: turn.now.monotonic + settings.groups.pause)
         dispatch(key, &topics, &turn)
     }
 
@@ -343,7 +346,7 @@ package struct QueueGroups {
     /// Handles a message whose acknowledgement has timed out.
     package mutating func ackTimeoutExpired(_ number: UInt64, _ topics: inout Topics, _ turn: inout Turn) {
         guard let key = groupsOfDeliveries[number], let address = dispatchers[key]?.inFlight[number]?.address,
-            let flight = dispatchers[key]!.revoke(number, from: address.session)
+            let flight = dispatchers[key]?.revoke(number, from: address.session)
         else { return }
         removeInFlight(number, flight, &turn)
         let id = DeliveryID(origin: location.origin, loop: location.loop, number: number)
@@ -368,7 +371,7 @@ package struct QueueGroups {
         var work = work
         work.trouble = trouble
         if work.attempts < settings.groups.attempts {
-            dispatchers[key]!.putBack(work)
+            dispatchers[existing: key].putBack(work)
         } else {
             // The group's progress cannot move past this message until it has been written to the dead-letter topic.
             deadLetters.append((key, work))
@@ -503,13 +506,13 @@ package struct QueueGroups {
         let returned = shares.reassign(at: turn.now.monotonic)
         if shares.dueAt < .distantFuture { wake(at: shares.dueAt, &turn) }
         guard let returned else { return nil }
-        for key in given.keys.sorted() {
+        for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
             // A node that was considered dead may have come back for a short time. While it was back, the dispatcher
             // skipped its messages. Read its partitions again, so that those messages are not lost.
-            let stale = given[key]!.filter { returned.contains($0.origin) }
-            dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
-            rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
+            let stale = before.filter { returned.contains($0.origin) }
+            dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
+            rewind(key, own.subtracting(before.subtracting(stale)), &topics)
             groupsWithWork.insert(key)
         }
         return shares.assignedAmong
@@ -525,15 +528,19 @@ package struct QueueGroups {
     /// Rewinds the group to its saved progress in the given partitions, for example after a takeover.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
-        var offsets = dispatchers[key]!.readThrough.offsets
+        var offsets = dispatchers[existing: key].readThrough.offsets
         for partition in partitions {
             offsets[partition] = record.floor(of: partition)
-            dispatchers[key]!.skipped.removeAll(of: partition)
+            dispatchers[existing: key].skipped.removeAll(of: partition)
         }
-        dispatchers[key]!.readThrough = Cursor(offsets)
+        dispatchers[existing: key].readThrough = Cursor(offsets)
         // Discard any pending read, because it started from the old cursor.
-        dispatchers[key]!.read = nil
-        if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
+        dispatchers[existing: key].read = nil
+        if dispatchers[existing: key].isCaughtUp {
+            fallBehind(key, after: 0, &topics)
+        } else {
+            dispatchers[existing: key].after = 0
+        }
     }
 
     // MARK: Records
@@ -582,7 +589,7 @@ package struct QueueGroups {
         case .merged(let before, let after):
             guard dispatchers[key] != nil, item.record.origin != location.origin else { return }
             // Do not dispatch messages that were already acknowledged or abandoned on another node.
-            dispatchers[key]!.dropWaiting { after.isSettled($0.offset, of: $0.partition) }
+            dispatchers[existing: key].dropWaiting { after.isSettled($0.offset, of: $0.partition) }
             let earlier = before.start.offsets.keys.filter { after.start[$0] < before.start[$0] }
             goBack(key, Set(earlier.filter { shares.includes($0, of: key) }), from: before, &topics)
             continueReading(key, &topics, &turn)
@@ -594,13 +601,14 @@ package struct QueueGroups {
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {
-        var skipped = dispatchers[key]!.skipped
+        var skipped = dispatchers[existing: key].skipped
         for partition in partitions {
             skipped.insert(
-                after: before.floor(of: partition), through: dispatchers[key]!.readThrough[partition], of: partition)
+                after: before.floor(of: partition), through: dispatchers[existing: key].readThrough[partition],
+                of: partition)
         }
         rewind(key, partitions, &topics)
-        dispatchers[key]!.skipped = skipped
+        dispatchers[existing: key].skipped = skipped
     }
 
     /// Starts to dispatch messages to a group with acknowledgements, from its recorded progress.
@@ -616,7 +624,7 @@ package struct QueueGroups {
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
-        dispatchers[key]!.isCaughtUp = true
+        dispatchers[existing: key].isCaughtUp = true
         fallBehind(key, after: 0, &topics)
         continueReading(key, &topics, &turn)
     }
@@ -631,8 +639,8 @@ package struct QueueGroups {
             wake(at: next, &turn)
         }
         for key in records.dueRenewals(of: dispatchers.keys, members, topics, at: turn.now)
-        where !dispatchers[key]!.isRefreshDue {
-            dispatchers[key]!.isRefreshDue = true
+        where !dispatchers[existing: key].isRefreshDue {
+            dispatchers[existing: key].isRefreshDue = true
             noteProgress(of: key, &turn)
         }
         let changes = recordsAt <= now ? changedRecords() : []
@@ -654,12 +662,12 @@ package struct QueueGroups {
             guard let before = records[key] else { return nil }
             var record = before
             record.markDone(
-                dispatchers[key]!.settled(
+                dispatchers[existing: key].settled(
                     after: before.floor, except: deadLetters.filter { $0.key == key }.map(\.work)
                 ) { shares.includes($0, of: key) && !shares.hasReturned($0.origin) })
-            dispatchers[key]!.lateAcknowledgements = OffsetRanges()
-            guard record != before || dispatchers[key]!.isRefreshDue else { return nil }
-            dispatchers[key]!.isRefreshDue = false
+            dispatchers[existing: key].lateAcknowledgements = OffsetRanges()
+            guard record != before || dispatchers[existing: key].isRefreshDue else { return nil }
+            dispatchers[existing: key].isRefreshDue = false
             return record
         }
     }

@@ -78,10 +78,10 @@ struct ReceiptChecks {
     /// Removes and returns the checks that the client's pong confirms.
     mutating func answered(_ connection: ConnectionID, _ number: UInt64, at now: MonotonicTime) -> [Check] {
         guard let ping = clients[connection]?.ping, ping.number == number else { return [] }
-        let passed = Array(clients[connection]!.checks.prefix(ping.count))
-        clients[connection]!.checks.removeFirst(ping.count)
-        clients[connection]!.ping = nil
-        clients[connection]!.due = now + Self.timeout
+        let passed = Array(clients[existing: connection].checks.prefix(ping.count))
+        clients[existing: connection].checks.removeFirst(ping.count)
+        clients[existing: connection].ping = nil
+        clients[existing: connection].due = now + Self.timeout
         forget(passed.count, of: connection)
         return passed
     }
@@ -91,11 +91,11 @@ struct ReceiptChecks {
     mutating func markLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {
-            let check = clients[connection]!.checks[index]
+            let check = clients[existing: connection].checks[index]
             guard !check.wasReportedLate, now - check.startTime >= Self.timeout else { continue }
             late.append(check)
-            clients[connection]!.checks[index].wasReportedLate = true
-            clients[connection]!.checks[index].isAwaited = false
+            clients[existing: connection].checks[index].wasReportedLate = true
+            clients[existing: connection].checks[index].isAwaited = false
         }
         return late
     }

@@ -25,7 +25,7 @@ struct RefusedSubscriptions {
         if let connection = entry.client.location?.connection { counts[connection, default: 0] += 1 }
         guard entries.count == Self.limit else { return entries.append(entry) }
         if let connection = entries[oldest].client.location?.connection {
-            counts[connection]! -= 1
+            counts[existing: connection] -= 1
             if counts[connection] == 0 { counts[connection] = nil }
         }
         entries[oldest] = entry

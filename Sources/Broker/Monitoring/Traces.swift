@@ -49,7 +49,7 @@ package struct Traces {
     /// Ends the traces of a session that has lost the permission to monitor.
     mutating func revoke(_ connection: ConnectionID, because refusal: Refusal, _ turn: inout Turn) {
         for number in traces.keys.sorted() where traces[number]?.connection == connection {
-            turn.refuse(refusal, connection, traces[number]!.reference)
+            turn.refuse(refusal, connection, traces[existing: number].reference)
             endTrace(number, &turn)
         }
     }
@@ -298,7 +298,7 @@ package struct Traces {
     mutating func drained(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !traces.isEmpty else { return }
         for number in traces.keys.sorted() where traces[number]?.connection == connection {
-            traces[number]!.resume()
+            traces[existing: number].resume()
             sendEvents(of: number, &turn)
         }
     }
@@ -307,7 +307,7 @@ package struct Traces {
     private mutating func sendEvents(of number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
         guard let trace = traces[number] else { return }
         let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
-        guard let reply = traces[number]!.next(isDue: isDue, at: turn.now.wall, node: own) else { return }
+        guard let reply = traces[existing: number].next(isDue: isDue, at: turn.now.wall, node: own) else { return }
         turn.emit(.reply(trace.connection, trace.reference, reply))
         if reply.isLast { endTrace(number, &turn) }
     }

@@ -346,7 +346,7 @@ package struct Presence {
     /// Announces that the user has stopped typing.
     package mutating func stopTyping(_ name: TopicName, _ connection: ConnectionID, _ turn: inout Turn) {
         guard !typists.isEmpty, let typist = typists[connection], typist.topics[name] != nil else { return }
-        typists[connection]!.topics[name] = nil
+        typists[existing: connection].topics[name] = nil
         if typist.topics.count == 1 { typists[connection] = nil }
         typistsOfTopics[name].remove(connection)
         turn.cancel(.typing(connection, name))

@@ -60,7 +60,7 @@ package struct RunningQueries {
             !client.waiting.isEmpty, !pausedConnections.contains(connection)
         else { return nil }
         defer { forgetIdle(connection) }
-        return clients[connection]!.waiting.removeFirst()
+        return clients[existing: connection].waiting.removeFirst()
     }
 
     /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
@@ -84,8 +84,8 @@ package struct RunningQueries {
     /// Records that a chunk was sent. The next chunk is produced immediately, unless the connection is congested. In
     /// that case, the query pauses until the connection has room.
     package mutating func answered(_ id: QueryID, chunk number: Int, isCongested: Bool, _ turn: inout Turn) {
-        running[id]!.chunks = number + 1
-        running[id]!.isPaused = isCongested
+        running[existing: id].chunks = number + 1
+        running[existing: id].isPaused = isCongested
         if !isCongested { turn.emit(.resumeQuery(id)) }
     }
 
@@ -124,8 +124,8 @@ package struct RunningQueries {
     /// Resumes a connection's paused queries when the connection has room for more output.
     package mutating func drained(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !running.isEmpty else { return }
-        for id in clients[connection]?.running ?? [] where running[id]!.isPaused {
-            running[id]!.isPaused = false
+        for id in clients[connection]?.running ?? [] where running[existing: id].isPaused {
+            running[existing: id].isPaused = false
             turn.emit(.resumeQuery(id))
         }
     }

@@ -69,8 +69,8 @@ struct LoadBalancer<Member: Assignee> {
         else {
             return
         }
-        change(&members[session]!)
-        let (load, isResting) = (members[session]!.load, members[session]!.isResting)
+        change(&members[existing: session])
+        let (load, isResting) = (members[existing: session].load, members[existing: session].isResting)
         guard before.load != load || before.isResting != isResting, !avoided.contains(before.address.node) else {
             return
         }
@@ -86,8 +86,9 @@ struct LoadBalancer<Member: Assignee> {
     /// - Parameter limit: members with this load or more are not considered.
     func choose(below limit: Int = .max, where accepts: (Member) -> Bool) -> ConnectionAddress? {
         let session =
-            near.first(below: limit) { accepts(members[$0]!) } ?? far.first(below: limit) { accepts(members[$0]!) }
-        return session.map { members[$0]!.address }
+            near.first(below: limit) { accepts(members[existing: $0]) }
+            ?? far.first(below: limit) { accepts(members[existing: $0]) }
+        return session.map { members[existing: $0].address }
     }
 
     private mutating func rank(_ address: ConnectionAddress, _ load: Int) {

@@ -126,8 +126,8 @@ package struct RequestRouter {
                 }
             return fail(number, failure, &sessions, &turn)
         }
-        responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
-        requests[number]!.responder = address
+        responders[existing: request.topic].edit(address.session) { $0.requests.insert(number) }
+        requests[existing: number].responder = address
         // Nodes older than wire version 11 cannot compare permissions. They also announce no topic generation, which is
         // how this check recognizes them.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
@@ -197,15 +197,15 @@ package struct RequestRouter {
                 return abort(id.number, .answerTooLong(settings.requests.replyBytes), &sessions, &turn)
             }
             if sessions[sessionIndex].isCongested {
-                clients[request.connection]!.unread.count += 1
-                clients[request.connection]!.unread.bytes += payload.count
-                let unread = clients[request.connection]!.unread
+                clients[existing: request.connection].unread.count += 1
+                clients[existing: request.connection].unread.bytes += payload.count
+                let unread = clients[existing: request.connection].unread
                 guard unread.count <= Self.unreadReplyLimit, unread.bytes <= settings.requests.replyBytes else {
                     return abort(id.number, .unread, &sessions, &turn)
                 }
             }
-            requests[id.number]!.replies += 1
-            requests[id.number]!.replyBytes = bytes
+            requests[existing: id.number].replies += 1
+            requests[existing: id.number].replyBytes = bytes
             let part = RequestProgress.part(request.topic, payload: payload, source: session, time: turn.now.wall)
             turn.answer(.requested(part), request.connection, request.reference)
         }
@@ -234,10 +234,10 @@ package struct RequestRouter {
         guard let request = request(id, of: session) else { return }
         guard reason != .gone else { return fail(id.number, .responderGone(request.topic), &sessions, &turn) }
         unassign(session, of: id.number, request.topic)
-        requests[id.number]!.responder = nil
-        requests[id.number]!.tried.insert(session)
-        if reason == .busy { requests[id.number]!.hasMetBusy = true }
-        if reason == .otherPermissions { requests[id.number]!.hasMetOtherPermissions = true }
+        requests[existing: id.number].responder = nil
+        requests[existing: id.number].tried.insert(session)
+        if reason == .busy { requests[existing: id.number].hasMetBusy = true }
+        if reason == .otherPermissions { requests[existing: id.number].hasMetOtherPermissions = true }
         assign(id.number, avoiding: peers, &sessions, &turn)
     }
 
@@ -336,8 +336,8 @@ package struct RequestRouter {
     /// Updates a connection's state, and removes the state if it is then empty.
     private mutating func edit(_ connection: ConnectionID, _ change: (inout Client) -> Void) {
         guard clients[connection] != nil else { return }
-        change(&clients[connection]!)
-        if clients[connection]!.isEmpty { clients[connection] = nil }
+        change(&clients[existing: connection])
+        if clients[existing: connection].isEmpty { clients[connection] = nil }
     }
 
     // MARK: Connections
@@ -392,7 +392,7 @@ package struct RequestRouter {
         _ name: TopicName, generation: UInt32, _ participant: Participant, _ turn: inout Turn
     ) {
         registerResponder(name, generation: generation, participant, &turn)
-        clients[participant.connection]!.registrations[name] = true
+        clients[existing: participant.connection].registrations[name] = true
     }
 
     /// Unregisters a connection as a responder for a topic. The connection's unanswered requests for that topic fail.
@@ -400,8 +400,8 @@ package struct RequestRouter {
         let (connection, session) = (participant.connection, participant.session)
         guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }
         counts.remove(from: connection)
-        for number in clients[connection]!.open.numbers(of: name) {
-            let id = clients[connection]!.open[number]!.id
+        for number in clients[existing: connection].open.numbers(of: name) {
+            let id = clients[existing: connection].open[number]!.id
             turn.emit(.peerMessage(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))
             endOpen(number, of: connection, &turn)
         }
@@ -422,13 +422,15 @@ package struct RequestRouter {
         guard request.permissions == nil || request.permissions == permissions else {
             return decline(request, .otherPermissions, &turn)
         }
-        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.requests.openPerConnection
+        guard !sessions[sessionIndex].isCongested,
+            clients[existing: connection].open.count < settings.requests.openPerConnection
         else {
             return decline(request, .busy, &turn)
         }
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + request.timeout
-        clients[connection]!.open.insert(.init(id: request.id, topic: request.topic, deadline: deadline), as: number)
+        clients[existing: connection].open.insert(
+            .init(id: request.id, topic: request.topic, deadline: deadline), as: number)
         turn.expire(.openRequest(connection, number), at: deadline)
         let notice = RequestNotice(
             topic: request.topic, replyTo: number, user: request.user, payload: request.payload)

@@ -47,7 +47,7 @@ package struct Pacing {
     /// Ends a pause in reading from a connection, or extends the pause if the connection is still over its rate limit.
     package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
         guard paces[connection] != nil else { return }
-        if let later = paces[connection]!.release(at: turn.now.monotonic) {
+        if let later = paces[existing: connection].release(at: turn.now.monotonic) {
             turn.schedule(.holdEnd(connection), at: later)
         } else {
             turn.emit(.release(connection))

@@ -27,7 +27,7 @@ final class Feeds {
     func move(_ sessionIndex: SessionIndex, _ topic: TopicIndex, to stage: TopicFeed.Stage, _ turn: inout Turn) {
         guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
         exit(feed.stage, sessionIndex, topic, &turn)
-        context.sessions[sessionIndex].feeds[topic]!.stage = stage
+        context.sessions[sessionIndex].feeds[existing: topic].stage = stage
         enter(stage, sessionIndex, topic, &turn)
     }
 
@@ -47,7 +47,7 @@ final class Feeds {
             sendCursorNotice(sessionIndex, topic, &turn)
             move(sessionIndex, topic, to: .listed, &turn)
         } else if case .selective = feed.stage {
-            context.sessions[sessionIndex].feeds[topic]!.stage = .selective(seen: seen, after: after)
+            context.sessions[sessionIndex].feeds[existing: topic].stage = .selective(seen: seen, after: after)
         } else {
             move(sessionIndex, topic, to: .selective(seen: seen, after: after), &turn)
         }
@@ -103,7 +103,7 @@ final class Feeds {
             isWhole[node] = isWhole[node] ?? true && startCursor[partition] >= offset
         }
         for (node, isWhole) in isWhole where isWhole {
-            let last = Origin(node: node, epoch: context.peers.ended.complete[node]!)
+            let last = Origin(node: node, epoch: context.peers.ended.complete[existing: node])
             startCursor.complete(through: Partition(origin: last, generation: state.definition.generation))
         }
     }
@@ -141,14 +141,14 @@ final class Feeds {
         case .hidden: break
         case .shown:
             isShown =
-                selected.passes(context.sessions[sessionIndex].feeds[topic]!.selectors)
+                selected.passes(context.sessions[sessionIndex].feeds[existing: topic].selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
             // During a snapshot, the subscriber has not received this row yet, so it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Authorizer.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
-            isShown = end.passes(context.sessions[sessionIndex].feeds[topic]!.selectors)
+            isShown = end.passes(context.sessions[sessionIndex].feeds[existing: topic].selectors)
         }
         guard isShown else {
             let partition = item.record.partition(of: selected.message)
@@ -164,9 +164,9 @@ final class Feeds {
     func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        context.sessions[sessionIndex].feeds[topic]!.unseen.advance(partition, to: offset)
-        guard !context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled else { return }
-        context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
+        context.sessions[sessionIndex].feeds[existing: topic].unseen.advance(partition, to: offset)
+        guard !context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled else { return }
+        context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled = true
         let connection = context.sessions[sessionIndex].connection
         turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
     }
@@ -176,7 +176,7 @@ final class Feeds {
         guard let unseen = context.sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
             let name = context.topics[ifKnown: topic]?.name
         else { return }
-        context.sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
+        context.sessions[sessionIndex].feeds[existing: topic].unseen = Cursor()
         turn.emit(.notify(context.sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
@@ -185,13 +185,13 @@ final class Feeds {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].feeds[topic] != nil
         else { return }
-        context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
+        context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled = false
         if context.sessions[sessionIndex].isCongested,
-            !context.sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty
+            !context.sessions[sessionIndex].feeds[existing: topic].unseen.offsets.isEmpty
         {
             // The connection is congested, so try again later. If a page of messages is sent before then, the notice
             // goes out with that page.
-            context.sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
+            context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled = true
             turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
             return
         }
@@ -298,8 +298,8 @@ final class Feeds {
         if context.sessions[sessionIndex].feeds[topic] == nil {
             startFeed(TopicFeed(selectors: selectors, stage: reading), sessionIndex, topic, &turn)
         } else {
-            context.sessions[sessionIndex].feeds[topic]!.selectors = selectors
-            context.sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
+            context.sessions[sessionIndex].feeds[existing: topic].selectors = selectors
+            context.sessions[sessionIndex].feeds[existing: topic].unseen = Cursor()
             move(sessionIndex, topic, to: reading, &turn)
         }
     }

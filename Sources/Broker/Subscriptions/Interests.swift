@@ -50,7 +50,7 @@ package struct Interests {
         let filter = filter.widened(afterLevels: Self.announcedLevels)
         if let interest = interests[filter] {
             if interest.count == 0 { unused.remove(filter) }
-            interests[filter]!.count += 1
+            interests[existing: filter].count += 1
             return interest.isConfirmed ? nil : interest.id
         }
         let id = InterestID(rawValue: turn.nextNumber())
@@ -68,7 +68,7 @@ package struct Interests {
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
         let filter = filter.widened(afterLevels: Self.announcedLevels)
         guard let count = interests[filter]?.count, count > 0 else { return }
-        interests[filter]!.count -= 1
+        interests[existing: filter].count -= 1
         if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
     }
 

@@ -207,7 +207,7 @@ final class SubscriptionHandler {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group else {
             return
         }
-        context.subscriptions[task: id]!.isGroupRecorded = true
+        context.subscriptions[existingTask: id].isGroupRecorded = true
         deliverer.deliverThroughHeads(of: [name], &turn)
         guard context.subscriptions[task: id] != nil else { return }
         guard let topic = context.topics.index(of: name) else {
@@ -217,7 +217,7 @@ final class SubscriptionHandler {
             return subscriptionLifecycle.abandon(id, refusal, &turn)
         }
         let generation = context.topics[topic].definition.generation
-        context.subscriptions[task: id]!.groupGeneration = generation
+        context.subscriptions[existingTask: id].groupGeneration = generation
         let key = GroupKey(topic: name, name: options.name, acknowledges: true)
         if let refusal = groups.writeRecord(of: key, in: topic, sessionIndex, &turn) {
             return subscriptionLifecycle.abandon(id, refusal, &turn)

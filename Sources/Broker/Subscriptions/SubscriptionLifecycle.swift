@@ -268,7 +268,7 @@ final class SubscriptionLifecycle {
     /// already.
     private func holdInterest(of sessionIndex: SessionIndex, in filter: TopicFilter, _ turn: inout Turn) {
         guard context.sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
-        context.sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true
+        context.sessions[sessionIndex].subscriptions[existing: filter].holdsInterest = true
         _ = context.subscriptions.holdInterest(in: filter, &turn)
     }
 
@@ -293,7 +293,7 @@ final class SubscriptionLifecycle {
         else { return }
         let selectors = feeds.selectors(sessionIndex, name)
         if selectors?.isEmpty == true { return unfollow(sessionIndex, topic, &turn) }
-        context.sessions[sessionIndex].feeds[topic]!.selectors = selectors
+        context.sessions[sessionIndex].feeds[existing: topic].selectors = selectors
         switch feed.stage {
         case .reading: break
         case .listed:

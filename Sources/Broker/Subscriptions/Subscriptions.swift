@@ -105,6 +105,12 @@ package struct Subscriptions {
         _modify { yield &tasks[id] }
     }
 
+    /// A task that the caller knows to exist.
+    subscript(existingTask id: SubscribeTask.ID) -> SubscribeTask {
+        get { tasks[existing: id] }
+        _modify { yield &tasks[existing: id] }
+    }
+
     /// Returns the pending subscriptions of a topic's responders and group members, oldest first.
     func announcingTasks(in topic: TopicName) -> [SubscribeTask] {
         guard let ids = announcing[topic] else { return [] }
@@ -162,8 +168,8 @@ package struct Subscriptions {
     /// Makes a subscription's setup wait until all nodes have confirmed everything that this loop has announced so far,
     /// for example a new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
-        tasks[id]!.isAnnounced = true
-        tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
+        tasks[existing: id].isAnnounced = true
+        tasks[existing: id].interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
     /// Makes a subscription's setup wait until its queue group has been stored durably.
@@ -171,7 +177,7 @@ package struct Subscriptions {
     /// - Returns: the id that the caller must confirm to end the wait.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
-        tasks[id]!.interest = announcement
+        tasks[existing: id].interest = announcement
         return announcement
     }
 
@@ -179,7 +185,7 @@ package struct Subscriptions {
     /// for something else.
     mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
         guard tasks[id]?.interest == interest else { return false }
-        tasks[id]!.interest = nil
+        tasks[existing: id].interest = nil
         return true
     }
 

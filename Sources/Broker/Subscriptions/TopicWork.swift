@@ -135,11 +135,13 @@ package final class TopicWork {
                 followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
             }
             // The new check replaces the unfinished one, so that checks do not accumulate.
-            if !unfinished.offersTopics { _ = jobs[connection]!.popFirst() }
+            if !unfinished.offersTopics { _ = jobs[existing: connection].popFirst() }
         }
         jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
-        if case .checkAccess(let check)? = jobs[connection]!.last, check.offersTopics, check.last == nil { return }
-        jobs[connection]!.append(.checkAccess(AccessCheck(followed: [])))
+        if case .checkAccess(let check)? = jobs[existing: connection].last, check.offersTopics, check.last == nil {
+            return
+        }
+        jobs[existing: connection].append(.checkAccess(AccessCheck(followed: [])))
     }
 
     /// Called before a job runs directly, without going through the queue.
@@ -156,8 +158,8 @@ package final class TopicWork {
     /// Called after a job has run. `rest` is the part of it that is not done yet.
     package func end(for connection: ConnectionID, rest: Job?) {
         guard jobs[connection] != nil else { return }
-        if let rest { jobs[connection]!.prepend(rest) }
-        if jobs[connection]!.isEmpty { jobs[connection] = nil } else { turns.append(connection) }
+        if let rest { jobs[existing: connection].prepend(rest) }
+        if jobs[existing: connection].isEmpty { jobs[connection] = nil } else { turns.append(connection) }
     }
 
     /// Removes the jobs of a closed session.
@@ -229,15 +231,21 @@ package final class TopicWork {
         _modify { yield &activations[connection] }
     }
 
+    /// An activation that the caller knows to exist.
+    subscript(existingActivationOf connection: ConnectionID) -> WildcardActivation {
+        get { activations[existing: connection] }
+        _modify { yield &activations[existing: connection] }
+    }
+
     /// Adds a topic to the session's pending wildcard subscription, if that wildcard matches the topic and is still
     /// collecting topics. Call this before the session starts to receive the topic.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {
         guard !activations.isEmpty, activations[connection]?.isGathering == true,
-            activations[connection]!.task.filter.matches(name)
+            activations[existing: connection].task.filter.matches(name)
         else { return false }
-        return activations[connection]!.gather(topic)
+        return activations[existing: connection].gather(topic)
     }
 
     /// Called when a session stops following a topic.

@@ -162,7 +162,7 @@ final class TopicWorker {
     ) -> TopicWork.Job? {
         let portion = context.topics.names.matching(filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
-        context.subscriptions[task: id]!.isFindingStarts = portion.last != nil
+        context.subscriptions[existingTask: id].isFindingStarts = portion.last != nil
         guard findStarts(id, in: portion.names, sessionIndex, &turn) != nil else { return nil }
         if let last = portion.last { return .start(id, after: last) }
         return context.subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
@@ -192,13 +192,13 @@ final class TopicWorker {
         // would make Swift copy that list at the next change (copy-on-write).
         guard let task = topicWork[activationOf: connection]?.task else { return nil }
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        if topicWork[activationOf: connection]!.isGathering {
+        if topicWork[existingActivationOf: connection].isGathering {
             let portion = context.topics.names.matching(
-                task.filter, after: topicWork[activationOf: connection]!.last,
+                task.filter, after: topicWork[existingActivationOf: connection].last,
                 limit: topicWork.topicsLeft(costing: cost))
             topicWork.spend(portion.count, costing: cost)
             for topic in advanceToHeads(portion.names, sessionIndex, &turn) { gather(topic, task, sessionIndex, &turn) }
-            topicWork[activationOf: connection]!.last = portion.last
+            topicWork[existingActivationOf: connection].last = portion.last
             if portion.last == nil { reply(sessionIndex, &turn) }
             return .continueActivation
         }
@@ -215,7 +215,7 @@ final class TopicWorker {
 
     /// Adds a topic to the wildcard subscription that is becoming live.
     private func gather(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        guard topicWork[activationOf: task.connection]!.gather(topic) else { return }
+        guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
         if let page = subscriptionLifecycle.page(of: task, topic) {
             feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if context.sessions[sessionIndex].feeds[topic] == nil {
@@ -226,9 +226,9 @@ final class TopicWorker {
     /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
     private func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
-        let found = topicWork[activationOf: connection]!.endGathering()
+        let found = topicWork[existingActivationOf: connection].endGathering()
         let (task, before) = (
-            topicWork[activationOf: connection]!.task, topicWork[activationOf: connection]!.presenceBefore
+            topicWork[existingActivationOf: connection].task, topicWork[existingActivationOf: connection].presenceBefore
         )
         var missed: UInt64 = 0
         if !task.resolved.isEmpty {
@@ -384,9 +384,9 @@ final class TopicWorker {
                 return nil
             }
             guard let start = task.start(of: definition) else { continue }
-            context.subscriptions[task: id]!.unresolved[definition.name] = definition.generation
+            context.subscriptions[existingTask: id].unresolved[definition.name] = definition.generation
             if task.filter.exact == nil {
-                context.subscriptions[task: id]!.startCount += 1
+                context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
             // Count the queued read separately from the task, because the read stays queued even if the task is
@@ -440,14 +440,16 @@ final class TopicWorker {
             if !page.forgotten.isEmpty {
                 return subscriptionLifecycle.abandon(id, .cursorTooOld(name, page.forgotten), &turn)
             }
-            context.subscriptions[task: id]!.resolved[name] = (generation, page)
+            context.subscriptions[existingTask: id].resolved[name] = (generation, page)
         case .failure(let refusal):
             // A wildcard subscription ignores a topic that was deleted in the meantime. All other errors are reported
             // to the client.
-            let isGone = context.topics.index(of: name) == nil && context.subscriptions[task: id]!.filter.exact == nil
+            let isGone =
+                context.topics.index(of: name) == nil && context.subscriptions[existingTask: id].filter.exact == nil
             if !isGone { return subscriptionLifecycle.abandon(id, refusal, &turn) }
         }
-        guard context.subscriptions[task: id]!.unresolved.isEmpty, !context.subscriptions[task: id]!.isFindingStarts
+        guard context.subscriptions[existingTask: id].unresolved.isEmpty,
+            !context.subscriptions[existingTask: id].isFindingStarts
         else { return }
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }

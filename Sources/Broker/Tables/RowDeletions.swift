@@ -26,7 +26,7 @@ package struct RowDeletions {
         let generation = topics[table]?.definition.generation ?? 0
         for (index, key) in queues[table]?.readable ?? [] {
             let id = turn.newRead(for: .removal(table))
-            queues[table]!.markReading(at: index, by: id)
+            queues[existing: table].markReading(at: index, by: id)
             let read = TopicRead(
                 topic: table, generation: generation, mode: .row(key, through: last),
                 messageLimit: 1, byteLimit: readBytes, waitsForRepairs: false)

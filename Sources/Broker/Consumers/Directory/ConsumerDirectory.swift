@@ -131,7 +131,7 @@ package struct ConsumerDirectory {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
         else { return }
-        holders[key]!.record.rights = rights
+        holders[existing: key].record.rights = rights
     }
 
     /// The consumer's record as far as this node knows; nil if the consumer does not exist or has ended.
@@ -310,13 +310,13 @@ package struct ConsumerDirectory {
     ) {
         guard claims[key]?.inquiry.number == number else { return }
         if isTaken { return abandonClaim(key, &turn) }
-        claims[key]!.add(record, from: peer)
+        claims[existing: key].add(record, from: peer)
         proceed(key, &turn)
     }
 
     mutating func inquiryLost(_ key: ConsumerKey, number: UInt64, to peer: Origin, _ turn: inout Turn) {
         guard claims[key]?.inquiry.number == number else { return }
-        claims[key]!.inquiryLost(to: peer)
+        claims[existing: key].inquiryLost(to: peer)
         proceed(key, &turn)
     }
 

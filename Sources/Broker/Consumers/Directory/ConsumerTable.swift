@@ -136,7 +136,7 @@ struct ConsumerTable {
 
     private mutating func set(_ row: String, to record: ConsumerRecord?) {
         if let key = keysOfRows.removeValue(forKey: row), let old = records[key]?.removeValue(forKey: row) {
-            if records[key]!.isEmpty { records[key] = nil }
+            if records[existing: key].isEmpty { records[key] = nil }
             count(old, times: -1)
         }
         guard let record else {

@@ -169,7 +169,7 @@ struct ConsumerGroup {
         var tried = 0
         var name = loads.choose {
             tried += 1
-            return isAllowed(members[$0.address.session]!.principal)
+            return isAllowed(members[existing: $0.address.session].principal)
         }?.session
         if name == nil, tried > 0 {
             name =
@@ -180,7 +180,7 @@ struct ConsumerGroup {
         }
         guard let name else { return nil }
         loads.edit(name) { $0.load += 1 }
-        return (name, members[name]!)
+        return (name, members[existing: name])
     }
 
     mutating func unassign(from name: String) { loads.edit(name) { $0.load = max(0, $0.load - 1) } }

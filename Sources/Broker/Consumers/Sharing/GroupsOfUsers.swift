@@ -69,8 +69,8 @@ struct GroupsOfUsers {
 
     mutating func remove(_ member: String) {
         guard let (user, group) = members.removeValue(forKey: member) else { return }
-        users[user]![group]!.memberCount -= 1
-        if users[user]![group]!.memberCount == 0 { users[user]![group] = nil }
-        if users[user]!.isEmpty { users[user] = nil }
+        users[existing: user][existing: group].memberCount -= 1
+        if users[existing: user][existing: group].memberCount == 0 { users[existing: user][group] = nil }
+        if users[existing: user].isEmpty { users[user] = nil }
     }
 }

@@ -32,7 +32,7 @@ struct SetAsideDeliveries {
 
     mutating func append(_ delivery: PendingDelivery) {
         topics[delivery.topic, default: ([], 0)].ids.append(delivery.id)
-        topics[delivery.topic]!.weight += Self.weight(of: delivery)
+        topics[existing: delivery.topic].weight += Self.weight(of: delivery)
         weight += Self.weight(of: delivery)
         count += 1
     }
@@ -41,9 +41,9 @@ struct SetAsideDeliveries {
     @discardableResult
     mutating func remove(_ delivery: PendingDelivery) -> Bool {
         guard count > 0, let index = topics[delivery.topic]?.ids.firstIndex(of: delivery.id) else { return false }
-        topics[delivery.topic]!.ids.remove(at: index)
-        topics[delivery.topic]!.weight -= Self.weight(of: delivery)
-        if topics[delivery.topic]!.ids.isEmpty { topics[delivery.topic] = nil }
+        topics[existing: delivery.topic].ids.remove(at: index)
+        topics[existing: delivery.topic].weight -= Self.weight(of: delivery)
+        if topics[existing: delivery.topic].ids.isEmpty { topics[delivery.topic] = nil }
         weight -= Self.weight(of: delivery)
         count -= 1
         return true
