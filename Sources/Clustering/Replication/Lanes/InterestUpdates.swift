@@ -7,7 +7,7 @@ import Model
 /// that arrive during a scan are merged and handled by the next scan.
 ///
 /// A change takes effect when its scan ends. To the peer, the wait looks like an ordinary network delay.
-struct InterestUpdates {
+package struct InterestUpdates {
     private var scan: Scan?
     /// The filter changes that arrived since the last scan started, merged into one. Repeated changes do not make it
     /// grow, because removing a filter cancels an earlier addition.
@@ -46,8 +46,10 @@ struct InterestUpdates {
         }
     }
 
+    package init() {}
+
     /// When ``advance(_:topics:settings:at:)`` must be called next.
-    var nextDeadline: MonotonicTime { scan == nil && waiting == nil ? .distantFuture : nextSlice }
+    package var nextDeadline: MonotonicTime { scan == nil && waiting == nil ? .distantFuture : nextSlice }
 
     /// Queues a change that takes the peer's subscription filters from version `base` to `version`.
     ///
@@ -55,7 +57,7 @@ struct InterestUpdates {
     /// version received.
     ///
     /// - Parameter applied: the version that is currently in effect.
-    mutating func append(
+    package mutating func append(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], applied: UInt64
     ) {
         let latest: UInt64 = waiting?.version ?? scan?.change.version ?? applied
@@ -73,7 +75,7 @@ struct InterestUpdates {
     /// filter change to `interest`.
     ///
     /// - Returns: the topics that this node now starts to forward; nil if no change was applied.
-    mutating func advance(
+    package mutating func advance(
         _ interest: inout PeerInterest, topics: PublishedTopics, settings: ReplicationSettings, at now: MonotonicTime
     ) -> [TopicName]? {
         if scan == nil, let change = waiting {

@@ -5,22 +5,24 @@ import Model
 ///
 /// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
 /// maximum number of topics.
-struct PublishedTopics {
+package struct PublishedTopics {
     /// The topics in ascending order of their numbers. Up to half of the entries belong to deleted topics.
     private var entries: [(number: UInt64, name: TopicName)] = []
     /// The number of each existing topic's entry.
     private var numbers: [TopicName: UInt64] = [:]
     private var lastNumber: UInt64 = 0
 
+    package init() {}
+
     /// Adds the record's topic to the list if this is the first message that this process publishes to it.
-    mutating func published(_ record: Record) {
+    package mutating func published(_ record: Record) {
         guard record.position == 0, let message = record.message, message.offset == 1 else { return }
         insert(message.topic)
     }
 
     /// Updates the list when a topic stops or starts being a memory topic. A former disk topic is added at once,
     /// because it may already have messages.
-    mutating func apply(_ transition: TopicTransition) {
+    package mutating func apply(_ transition: TopicTransition) {
         if transition.after?.durability != .memory {
             remove(transition.name)
         } else if transition.before?.durability == .disk {
@@ -29,7 +31,7 @@ struct PublishedTopics {
     }
 
     /// Returns the topic that follows the topic with the given number; nil at the end. Pass 0 to get the first topic.
-    func next(after number: UInt64) -> (number: UInt64, name: TopicName)? {
+    package func next(after number: UInt64) -> (number: UInt64, name: TopicName)? {
         var (low, high) = (0, entries.count)
         while low < high {
             let middle = (low + high) / 2

@@ -1,0 +1,99 @@
+import Clustering
+import Model
+import Testing
+
+extension PublishedTopics {
+    fileprivate mutating func publish(to name: String, offset: UInt64 = 1) throws {
+        let topic = try TopicName(name)
+        let message = Message(
+            topic: topic, generation: 1, offset: offset, event: "new-message", key: nil, publisher: "", source: "",
+            messageID: nil, expiry: nil, payload: [])
+        published(
+            Record(
+                origin: Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 100)), slot: Slot(of: topic),
+                position: 0, time: HybridTime(milliseconds: 1, counter: 0), seen: 0, body: .message(message)))
+    }
+
+    fileprivate mutating func delete(_ name: String) throws {
+        apply(TopicTransition(name: try TopicName(name), before: nil, after: nil))
+    }
+
+    fileprivate func names(after number: UInt64 = 0) -> [String] {
+        guard let topic = next(after: number) else { return [] }
+        return [topic.name.text] + names(after: topic.number)
+    }
+}
+
+@Suite("The list of published memory topics")
+struct PublishedTopicsTests {
+    @Test("holds each topic once, in the order of the first messages")
+    func order() throws {
+        var topics = PublishedTopics()
+        for name in ["b", "a", "b"] { try topics.publish(to: name) }
+        try topics.publish(to: "c", offset: 2)
+        #expect(topics.names() == ["b", "a"])
+    }
+
+    @Test("lets a reader continue after topics were deleted and created again")
+    func changes() throws {
+        var topics = PublishedTopics()
+        for name in ["a", "b", "c", "d"] { try topics.publish(to: name) }
+        let position = try #require(topics.next(after: 0)).number
+        try topics.delete("b")
+        try topics.publish(to: "b")
+        #expect(topics.names(after: position) == ["c", "d", "b"])
+        for name in ["a", "c"] { try topics.delete(name) }
+        #expect(topics.names(after: position) == ["d", "b"])
+    }
+}
+
+@Suite("The pending changes to a peer's filters")
+struct InterestUpdatesTests {
+    private var updates = InterestUpdates()
+    private var interest = PeerInterest()
+    private var topics = PublishedTopics()
+    private var settings = ReplicationSettings()
+
+    private mutating func receive(base: UInt64, version: UInt64, add: [String] = [], remove: [String] = []) throws {
+        updates.append(
+            base: base, version: version, added: try add.map { try TopicFilter($0) },
+            removed: try remove.map { try TopicFilter($0) }, applied: interest.version)
+    }
+
+    /// Returns the topics that the node starts to forward; nil if no change took effect.
+    private mutating func advance(at now: MonotonicTime = .zero) -> [String]? {
+        updates.advance(&interest, topics: topics, settings: settings, at: now)?.map(\.text)
+    }
+
+    @Test("are merged, so that a removal cancels an earlier addition")
+    mutating func merging() throws {
+        try receive(base: 0, version: 1, add: ["a", "b"])
+        try receive(base: 1, version: 2, add: ["c"], remove: ["a"])
+        let found = advance()
+        #expect(found == ["b", "c"])
+        #expect(interest.version == 2)
+        #expect(updates.nextDeadline == .distantFuture)
+    }
+
+    @Test("ignore a change that does not follow the latest version")
+    mutating func missingVersion() throws {
+        try receive(base: 0, version: 1, add: ["a"])
+        try receive(base: 2, version: 3, add: ["b"])
+        let found = advance()
+        #expect(found == ["a"])
+        #expect(interest.version == 1)
+    }
+
+    @Test("take effect only when the search for a wildcard's topics has ended")
+    mutating func steps() throws {
+        settings.interestScanTopics = 2
+        for name in ["a", "b", "c"] { try topics.publish(to: name) }
+        try receive(base: 0, version: 1, add: ["#"])
+        let (first, tooEarly) = (advance(), advance())
+        #expect(first == nil && tooEarly == nil)
+        #expect(interest.version == 0)
+        let found = advance(at: updates.nextDeadline)
+        #expect(found == ["a", "b", "c"])
+        #expect(interest.version == 1)
+    }
+}
