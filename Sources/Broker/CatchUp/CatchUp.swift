@@ -1,13 +1,13 @@
 import Model
 
 /// Serves subscribers from the log until they can join the live stream.
-final class CatchUp {
+package final class CatchUp {
     private let context: ShardContext
     private let reads: ReadScheduler
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
 
-    init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
+    package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
         self.context = context
         self.reads = reads
         self.monitoring = monitoring
@@ -47,7 +47,7 @@ final class CatchUp {
     /// Delivers a page that was read for a subscriber, and continues the catch-up.
     ///
     /// - Returns: an error if the read failed. The caller must then stop delivering the topic to this subscriber.
-    func pageRead(
+    package func pageRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) -> Refusal? {
@@ -155,7 +155,7 @@ final class CatchUp {
         continueCatchUp(sessionIndex, topic, &turn)
     }
 
-    func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    package func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Even a new topic can have messages, because they can reach this node before the topic's definition does. The
         // session must read those messages from the log.
         guard !context.topics[topic].delivered.isEmpty else {
@@ -168,7 +168,7 @@ final class CatchUp {
     }
 
     /// Called when the connection's outbound queue exceeds its limit.
-    func congested(_ connection: ConnectionID, _ turn: inout Turn) {
+    package func congested(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection), !context.sessions[sessionIndex].isCongested
         else { return }
         context.sessions[sessionIndex].isCongested = true
@@ -191,7 +191,7 @@ final class CatchUp {
     }
 
     /// Starts the queued read of a subscriber's next page, unless the subscriber has caught up in the meantime.
-    func readNextPage(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    package func readNextPage(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = feeds.reader(sessionIndex, topic), reading.isQueued,
             let definition = context.topics[ifKnown: topic]?.definition
         else { return }

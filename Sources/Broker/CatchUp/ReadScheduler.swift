@@ -7,13 +7,13 @@ protocol ReadStarter: AnyObject {
 }
 
 /// Starts the queued reads of each session, and limits how many of them run at once.
-final class ReadScheduler {
+package final class ReadScheduler {
     private let context: ShardContext
     private let authorizer: Authorizer
     /// Set once, after all components of the shard have been created.
     unowned var starter: (any ReadStarter)?
 
-    init(context: ShardContext, authorizer: Authorizer) {
+    package init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
         self.authorizer = authorizer
     }

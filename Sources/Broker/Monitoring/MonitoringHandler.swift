@@ -7,13 +7,13 @@ protocol LoopViewSource: AnyObject { var view: LoopView { get } }
 ///
 /// A client can request the status once or subscribe to it. Each event loop collects the status once per second and
 /// sends the same report to all of its subscribers.
-final class MonitoringHandler {
+package final class MonitoringHandler {
     private let context: ShardContext
     private var monitoring: Monitoring
     /// Set once, after all components of the shard have been created.
     unowned var viewSource: (any LoopViewSource)!
 
-    init(context: ShardContext) {
+    package init(context: ShardContext) {
         self.context = context
         monitoring = Monitoring(location: context.location)
     }

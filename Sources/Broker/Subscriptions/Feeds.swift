@@ -2,11 +2,11 @@ import Model
 
 /// Manages each session's position and delivery mode in a topic (``TopicFeed``). It also sends messages and cursor
 /// updates to individual sessions.
-final class Feeds {
+package final class Feeds {
     private let context: ShardContext
     private let authorizer: Authorizer
 
-    init(context: ShardContext, authorizer: Authorizer) {
+    package init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
         self.authorizer = authorizer
     }

@@ -63,3 +63,53 @@ struct CatchUpBufferTests {
         #expect(buffer.after(5)?.isEmpty == true)
     }
 }
+
+/// No shard starts the queued reads here, so the tests call `readNextPage` themselves.
+@Suite("The catch-up of a subscriber")
+struct CatchUpWithoutShardTests {
+    private let catchUp: CatchUp
+    private let session: SessionIndex
+    private let notes: TopicIndex
+    private var turn = Turn(after: .zero)
+
+    /// Creates a session, and a topic whose five messages are only in the log.
+    init() throws {
+        let ledger = TestLedger()
+        let creation = TopicCreation(
+            name: topic("notes"), kind: .stream, durability: .disk, owner: "alice", groups: [],
+            settings: TopicSettings())
+        let definition = try ledger.createTopic(creation).get().definition
+        let context = ShardContext(access: .standard, ledger: ledger, deliveredThrough: 5)
+        let partition = Partition(origin: TestLedger.origin(1), generation: definition.generation)
+        notes = context.topics.insert(definition, heads: Cursor([partition: 5]))
+        session = context.open(1, user: "alice")
+        let authorizer = Authorizer(context: context)
+        catchUp = CatchUp(
+            context: context, reads: ReadScheduler(context: context, authorizer: authorizer),
+            monitoring: MonitoringHandler(context: context), feeds: Feeds(context: context, authorizer: authorizer))
+    }
+
+    @Test("reads one page at a time, and accepts the result of each read once")
+    mutating func onePage() throws {
+        catchUp.followFromBeginning(session, notes, &turn)
+        for _ in 0..<2 { catchUp.readNextPage(session, notes, &turn) }
+        #expect(turn.words == ["read notes"])
+        let ids = turn.effects.compactMap { effect -> ReadID? in
+            guard case .read(let id, _) = effect else { return nil }
+            return id
+        }
+        let id = try #require(ids.first)
+        let first = catchUp.pageRead(id, .failure(.rateLimited), session, notes, &turn)
+        let second = catchUp.pageRead(id, .failure(.rateLimited), session, notes, &turn)
+        #expect(first == .rateLimited)
+        #expect(second == nil)
+    }
+
+    @Test("reads nothing for a congested connection")
+    mutating func congestion() {
+        catchUp.congested(.number(1), &turn)
+        catchUp.followFromBeginning(session, notes, &turn)
+        catchUp.readNextPage(session, notes, &turn)
+        #expect(turn.words == [])
+    }
+}

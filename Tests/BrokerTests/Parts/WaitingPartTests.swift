@@ -110,3 +110,21 @@ struct RunningQueriesTests {
         #expect(turn.words == ["resume 1", "cancel 1"] && queries[QueryID(rawValue: 1)] == nil)
     }
 }
+
+@Suite("The subscriptions of a loop")
+struct SubscriptionsWithoutShardTests {
+    @Test("count a filter as forwarded from the confirmation until its last subscription ends")
+    func forwarding() throws {
+        var subscriptions = Subscriptions(interestLimit: .seconds(2), loops: 1)
+        var turn = Turn(after: .zero)
+        let ids = (0..<2).map { _ in subscriptions.holdInterest(in: filter("a"), &turn) }
+        let id = try #require(ids[0])
+        #expect(!subscriptions.isForwarded(filter("a")))
+        _ = subscriptions.interestConfirmed(id, &turn)
+        subscriptions.releaseInterest(in: filter("a"), &turn)
+        #expect(subscriptions.isForwarded(filter("a")))
+        subscriptions.releaseInterest(in: filter("a"), &turn)
+        #expect(!subscriptions.isForwarded(filter("a")))
+        #expect(turn.words == ["add a", "remove a"])
+    }
+}
