@@ -198,3 +198,16 @@ def test_the_requests_of_closed_connections_do_not_pile_up(one_loop, wire, metho
         # Without a limit, each connection leaves about 30 MiB behind.
         assert memory(one_loop) - before < 150 << 20
     ask_all(wire, method, [request["attributes"]] * 200)
+
+
+def test_a_result_of_tiny_rows_takes_little_memory(one_loop):
+    def count_rows(limit):
+        sql = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {limit}) SELECT 1 FROM n"
+        with connect(f"{one_loop.url}/api/v1/stream", max_size=None) as socket:
+            socket.send(json.dumps({"type": "query", "payload": {"sql": sql}}))
+            return len(json.loads(socket.recv(LIMIT))["payload"]["rows"])
+
+    assert count_rows(5_000) == 5_000
+    before = memory(one_loop, "VmHWM")
+    assert count_rows(300_000) == 300_000  # 1.2 MB of JSON
+    assert memory(one_loop, "VmHWM") - before < 24 << 20
