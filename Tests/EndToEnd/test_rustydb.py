@@ -190,6 +190,30 @@ def test_more_than_a_hundred_messages_per_second_are_throttled(node):
         assert {each["payload"]["code"] for each in told} == {"RATE_LIMIT_EXCEEDED"}
 
 
+def test_a_client_at_the_limit_can_replace_a_subscription_while_its_requests_wait(node, topic, connect_client):
+    """The ping waits until the client's messages are delivered. The requests after it must keep their order."""
+    connect_client(node).create(topic)
+    with Client(node) as client:
+
+        def wait_for(ident, status):
+            while (answer := client.receive()).get("id") != ident or answer["payload"]["status"] != status:
+                assert answer["type"] != "error" or answer["payload"]["code"] == "RATE_LIMIT_EXCEEDED", answer
+
+        for number in range(100):
+            client.send({"type": "subscribe", "id": number, "payload": {"topic": topic}})
+            wait_for(number, "subscribed")
+        publish = {"type": "publish", "payload": {"topic": topic, "message": 1}}
+        messages = [publish] * 8 + [
+            {"type": "ping"},
+            {"type": "unsubscribe", "id": 0},
+            {"type": "subscribe", "id": "new", "payload": {"topic": topic}},
+        ]
+        client.socket.socket.sendall(b"".join(masked(0x81, json.dumps(each).encode()) for each in messages))
+        wait_for("new", "subscribed")
+        client.send(publish)
+        wait_for("new", "event")
+
+
 def test_metrics_need_the_permission_to_monitor(guarded):
     with Client(guarded, "/api/v1/metrics/stream", f"?token={token('root', roles=['admin'])}") as client:
         for _ in range(2):

@@ -9,12 +9,12 @@ struct ClientBranches {
     /// The ids of the connection's additional sessions (branches).
     var connections: [ConnectionID] { entries.map(\.connection) }
 
-    /// Registers an additional session (a branch) of the connection.
+    /// Whether there is room for another branch, and its id is not in use.
+    func canInsert(_ branch: BranchID) -> Bool { entries.count < BranchID.limit && entry(of: branch) == nil }
+
+    /// Registers an additional session (a branch) of the connection. Check ``canInsert(_:)`` first.
     mutating func insert(_ branch: BranchID, _ form: BranchForm, as connection: ConnectionID) {
-        precondition(entries.count < BranchID.limit, "too many branches")
-        let branchIndex = position(of: branch)
-        precondition(branchIndex == entries.count || entries[branchIndex].branch != branch, "duplicate branch number")
-        entries.insert((branch, connection, form), at: branchIndex)
+        entries.insert((branch, connection, form), at: position(of: branch))
     }
 
     /// Unregisters an additional session (a branch) of the connection, and returns the session's id.

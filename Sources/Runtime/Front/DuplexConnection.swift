@@ -195,9 +195,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             return execute(next.compactMap(\.request), arrival: arrival, mayPostpone: mayPostpone)
         }
         switch step {
-        case .send, .sendBinary:
-            var noRequests: [(connection: ConnectionID, request: Request)] = []
-            perform(step, .text, &noRequests)
+        case .send, .sendBinary, .open, .requestOn:
+            var requests: [(connection: ConnectionID, request: Request)] = []
+            perform(step, .text, &requests)
+            if !requests.isEmpty { execute(requests, arrival: arrival, mayPostpone: mayPostpone) }
         case .end(let branch): if let session = branches?.remove(branch) { loop.closed(session) }
         case .close(let code, let reason):
             // Nothing that the client sent after an invalid message may run.
@@ -246,6 +247,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         for step in steps {
             switch step {
             case .close(1000, _): break
+            case .open, .requestOn:
+                // A branch must not open before an earlier one has ended, and its requests must wait until it is open.
+                if input.hasPostponedRequests { fallthrough }
             case .send, .sendBinary, .end, .close:
                 // To keep the order, queue this step if any of the client's earlier requests are postponed.
                 submit(&requests, mayPostpone: true)
@@ -270,6 +274,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             requests.append((connection, request))
         case .open(let branch, let form):
             var open = branches ?? ClientBranches()
+            guard open.canInsert(branch) else { return close(code: 1011, "cannot open another subscription") }
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
