@@ -532,8 +532,11 @@ package final class FrontLoop {
     }
 
     func sendingConfirmed() {
-        shard.sendingConfirmed(into: &effects)
-        executeEffects()
+        // Reports of lost messages may still be waiting. The broker must see them before it reports a success.
+        afterDelivering(through: 0) { [self] in
+            shard.sendingConfirmed(into: &effects)
+            executeEffects()
+        }
     }
 
     func returnUndelivered(_ peerMessage: PeerMessage) {

@@ -318,7 +318,9 @@ final class VirtualLoop {
         case .peerMessage(let peerMessage, let node, let loop):
             process.send(peerMessage, to: node, loop: loop, from: index)
         case .confirmSending:
-            process.after(.zero) { [weak self] in self?.afterEffects { $0.shard.sendingConfirmed(into: &$0.effects) } }
+            process.after(.zero) { [weak self] in
+                self?.afterDelivering(through: 0) { $0.shard.sendingConfirmed(into: &$0.effects) }
+            }
         case .presence(let id, let topic, let limit):
             // Like the real control loop, answer after the earlier announcements are processed.
             process.after(.zero) { [weak self] in
