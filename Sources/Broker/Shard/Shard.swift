@@ -165,6 +165,12 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// connection closes.
     package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
 
+    /// Before the shard handles the result of a read, it must deliver all records up to the returned local sequence
+    /// number. Call this method when the result arrives.
+    package func lastRecordNeeded(for id: ReadID, _ result: Result<TopicPage, Refusal>) -> UInt64 {
+        result.lastRecordNeeded(for: agenda.purpose(of: id), from: context.ledger)
+    }
+
     /// Forgets a pending read of a closed session. The shard then expects no result for it.
     package func cancelRead(_ id: ReadID) { agenda.cancelRead(id) }
 

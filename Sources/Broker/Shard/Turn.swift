@@ -118,6 +118,8 @@ struct Agenda {
         }
     }
 
+    func purpose(of id: ReadID) -> ReadPurpose? { reads[id] }
+
     mutating func cancelRead(_ id: ReadID) { reads[id] = nil }
 
     fileprivate mutating func nextNumber() -> UInt64 {

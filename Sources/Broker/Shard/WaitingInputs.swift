@@ -37,6 +37,12 @@ package struct WaitingInputs {
 }
 
 extension PeerMessage {
+    /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. An acknowledgement depends on
+    /// no record. If it waited, its timeout could expire, and the message would be delivered again.
+    package var skipsWaitingInputs: Bool {
+        if case .deliveryAcknowledged = self { true } else { false }
+    }
+
     /// Before a shard handles this message, it must deliver all records up to the returned local sequence number. Call
     /// this method when the message arrives.
     package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
@@ -50,8 +56,12 @@ extension PeerMessage {
 extension Result<TopicPage, Refusal> {
     /// Before a shard handles this result, it must deliver all records up to the returned local sequence number. Call
     /// this method when the result arrives.
-    package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
+    func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
-        return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
+        switch purpose {
+        // These reads are cancelled or only answer a request, so live delivery does not have to catch up with them.
+        case nil, .history, .row: return ledger.lastTopicChange
+        default: return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
+        }
     }
 }

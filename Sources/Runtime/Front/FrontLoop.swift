@@ -360,7 +360,7 @@ package final class FrontLoop {
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
         jobs.jobEnded(id, as: .logRead)
-        afterDelivering(through: result.lastRecordNeeded(from: ledger)) { [self] in
+        afterDelivering(through: shard.lastRecordNeeded(for: id, result)) { [self] in
             pages.append((id, result))
             if !arePagesDue { processPages() }
         }
@@ -487,6 +487,7 @@ package final class FrontLoop {
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
+        if peerMessage.skipsWaitingInputs { return route(peerMessage) }
         afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in route(peerMessage) }
     }
 

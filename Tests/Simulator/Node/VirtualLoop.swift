@@ -165,6 +165,9 @@ final class VirtualLoop {
     }
 
     func receive(_ peerMessage: PeerMessage) {
+        if peerMessage.skipsWaitingInputs {
+            return afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) }
+        }
         afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) {
             $0.shard.route(peerMessage, at: $0.now, into: &$0.effects)
         }
@@ -292,7 +295,7 @@ final class VirtualLoop {
             process.disk.read(read) { [weak self] page in
                 guard let self else { return }
                 let result = Result<TopicPage, Refusal>.success(page)
-                afterDelivering(through: result.lastRecordNeeded(from: ledger)) {
+                afterDelivering(through: shard.lastRecordNeeded(for: id, result)) {
                     $0.shard.page(id, result, at: $0.now, into: &$0.effects)
                 }
                 runEffects()
