@@ -4,14 +4,17 @@ import Testing
 
 @Suite("A shard that delivers a burst to many receivers")
 struct DeliveryBacklogTests {
-    private let bench = Bench(receiversPerStep: 256)
+    private let bench: Bench
     private let readers: [ConnectionID]
     private let publisher: ConnectionID
     private let bystander: ConnectionID
     private let burst = (1...30).map { Command.publish(.init(topic: topic("t"), payload: Array("\($0)".utf8))) }
 
     init() {
-        let bench = self.bench
+        var settings = ShardSettings()
+        settings.groups.perTopic = 4
+        let bench = Bench(settings: settings, receiversPerStep: 256)
+        self.bench = bench
         bench.create("t")
         bench.create("quiet")
         readers = (0..<100).map { bench.open($0) }
@@ -125,6 +128,21 @@ struct DeliveryBacklogTests {
         #expect(submit([.follow("quiet")], from: publisher, mayStopEarly: false) == 1)
         #expect(received() == Array(4...30))
         #expect(!bench.shard.isBehind)
+    }
+
+    @Test("counts a new group towards the limits before its record is delivered")
+    func groupLimit() {
+        let clients = (102..<106).map { bench.open($0, Principal(user: "mallory", roles: ["user"])) }
+        let arrival = bench.ledger.lastSequence
+        submit(burst, from: publisher)
+        for (number, client) in clients.enumerated() {
+            let group = Command.GroupOptions(name: "\(number)", acknowledges: true)
+            #expect(submit([.follow("quiet", group: group)], from: client, arrival: arrival) == 1)
+        }
+        #expect(bench.shard.isBehind)
+        bench.settle()
+        let refused = clients.flatMap(bench.lines).filter { $0.hasPrefix("refused CONNECTION_LIMIT") }
+        #expect(refused.count == 2)
     }
 
     @Test("keeps waiting inputs in order, and releases each when its records are delivered")

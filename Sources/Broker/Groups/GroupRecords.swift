@@ -52,9 +52,12 @@ package struct GroupRecords {
     }
 
     /// Checks whether a user may create a group. Returns nil if the user may, or if the group already exists.
-    func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
-        known[key] == nil
-            ? known.refusal(of: key.topic, to: user, isManager: isManager, isAdmin: isAdmin, within: settings) : nil
+    func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String])
+        -> Refusal?
+    {
+        guard known[key] == nil, pending[key] == nil else { return nil }
+        return known.refusal(
+            of: key.topic, to: user, isManager: isManager, isAdmin: isAdmin, pending: pending, within: settings)
     }
 
     // MARK: Merging

@@ -46,16 +46,22 @@ struct KnownGroups {
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups.limit }
 
     /// Checks the limits on creating a group in a topic. Returns a refusal if the user has reached one.
+    ///
+    /// - Parameter pending: the groups whose records are written but not merged yet, each with its creator.
     func refusal(
-        of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, within settings: ShardSettings
+        of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String],
+        within settings: ShardSettings
     ) -> Refusal? {
-        let (ofTopic, own) = (keys(of: topic).count, count(of: user, in: topic))
+        let new = pending.filter { groups[$0.key] == nil }
+        let ofTopic = keys(of: topic).count + new.count { $0.key.topic == topic }
+        let own = count(of: user, in: topic) + new.count { $0.key.topic == topic && $0.value == user }
         guard Self.hasRoom(settings.groups.perTopic, all: ofTopic, own: own, isManager) else {
             return .groupLimit(topic, own: own, all: ofTopic)
         }
-        let ownOfAll = count(of: user)
-        guard Self.hasRoom(settings.groups.limit, all: count, own: ownOfAll, isAdmin) else {
-            return .groupLimit(nil, own: ownOfAll, all: count)
+        let all = count + new.count
+        let ownOfAll = count(of: user) + new.count { $0.value == user }
+        guard Self.hasRoom(settings.groups.limit, all: all, own: ownOfAll, isAdmin) else {
+            return .groupLimit(nil, own: ownOfAll, all: all)
         }
         return nil
     }

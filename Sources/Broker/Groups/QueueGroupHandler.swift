@@ -7,6 +7,9 @@ final class QueueGroupHandler {
     private let groupMembers: GroupMemberHandler
     private let deadLetters: DeadLetterWriter
     private var groups: QueueGroups
+    /// The groups that this loop has written to `$groups`. Until a record is delivered, only this entry makes its group
+    /// count towards the limits.
+    private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
 
     init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)
     {
@@ -57,17 +60,22 @@ final class QueueGroupHandler {
         if let refusal = authorizer.memberRefusal(sessionIndex, topic, acknowledges: options.acknowledges) {
             return refusal
         }
-        let key = GroupKey(name, options)
-        if options.acknowledges {
-            let principal = context.sessions[sessionIndex].principal
-            let isManager =
-                context.access.refusal(of: .manage, on: name, context.topics[topic].definition, for: principal) == nil
-            let refusal = groups.refusal(
-                of: key, to: principal.user, isManager: isManager, isAdmin: context.access.isAdmin(principal))
-            if let refusal { return refusal }
+        if options.acknowledges, let refusal = limitRefusal(of: GroupKey(name, options), in: topic, sessionIndex) {
+            return refusal
         }
         let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
         return groupMembers.refusal(name, context.sessions[sessionIndex].connection, announced: announced)
+    }
+
+    /// Returns a refusal if the group is new and would exceed a limit on the number of groups.
+    private func limitRefusal(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex) -> Refusal? {
+        written = written.filter { $0.value.sequence > context.topics.deliveredThrough }
+        let principal = context.sessions[sessionIndex].principal
+        let isManager =
+            context.access.refusal(of: .manage, on: key.topic, context.topics[topic].definition, for: principal) == nil
+        return groups.refusal(
+            of: key, to: principal.user, isManager: isManager, isAdmin: context.access.isAdmin(principal),
+            pending: written.mapValues(\.user))
     }
 
     private static var groupTopic: TopicCreation {
@@ -100,15 +108,21 @@ final class QueueGroupHandler {
     func writeRecord(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Refusal?
     {
+        // Other groups may have been created since the subscription was checked.
+        if let refusal = limitRefusal(of: key, in: topic, sessionIndex) { return refusal }
         let generation = context.topics[topic].definition.generation
+        let user = context.sessions[sessionIndex].principal.user
         let record = groups.recordToJoin(
-            key, generation: generation, user: context.sessions[sessionIndex].principal.user,
+            key, generation: generation, user: user,
             start: context.topics[topic].heads, &context.topics, &turn)
         guard let record else { return nil }
         if context.find(GroupRecord.topic, &turn) == nil { _ = context.ledger.createTopic(Self.groupTopic) }
         let result = context.ledger.publish([record.draft(isAwaited: true)]).first
         if case .failure(let refusal)? = result { return refusal }
-        if case .success(let receipt)? = result { context.sessions[sessionIndex].noteWrite(receipt.sequence) }
+        if case .success(let receipt)? = result {
+            context.sessions[sessionIndex].noteWrite(receipt.sequence)
+            if written[key] == nil { written[key] = (user, receipt.sequence) }
+        }
         context.deliverPending(&turn)
         return nil
     }

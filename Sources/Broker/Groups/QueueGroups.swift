@@ -703,8 +703,12 @@ package struct QueueGroups {
 
     /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
     /// never refused.
-    package func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
-        records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin)
+    ///
+    /// - Parameter pending: the groups whose records are written but not delivered yet, each with its creator.
+    package func refusal(
+        of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String] = [:]
+    ) -> Refusal? {
+        records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin, pending: pending)
     }
 
     /// Removes expired groups to make room for others, at most once a second.
