@@ -34,6 +34,8 @@ struct LiveMessage {
         let fields = try LiveFields(view, "id", "method", "attributes")
         id = try Self.id(fields[0])
         method = fields[1]?.string ?? ""
+        // No method has such a long name, but the response repeats it.
+        if method.utf8.count > 64 { method = method.excerpt() }
         guard let name = fields[1] else { throw .invalidMessage("\"method\" is missing; \(Self.methodsKnown)") }
         guard name.kind == .string else {
             throw .invalidMessage("\"method\" is \(name.kind.rawValue); it must be a string")
