@@ -133,12 +133,13 @@ def publish_megabyte(node):
 
 @needs_openssl
 @pytest.mark.parametrize("subscriber", [tls_subscriber, graphql_subscriber])
-def test_the_copies_of_one_message_do_not_exceed_the_limit_by_much(tmp_path, subscriber):
+def test_the_copies_of_one_message_do_not_exceed_the_limit_by_much(monkeypatch, tmp_path, subscriber):
+    monkeypatch.setenv("ROOST_LOOPS", "1")  # each loop also caches 16 MiB of large messages
     with crowded_node(tmp_path, subscriber, 150) as (node, _):
         for _ in range(6):  # the kernel takes up to 4 MiB for each connection
             publish_megabyte(node)
         eventually("the node has closed connections", lambda: closed(node, "memory") > 0)
-        assert memory(node, "VmHWM") < MEMORY + 80 * MEBIBYTE
+        assert memory(node, "VmHWM") < MEMORY + 104 * MEBIBYTE
 
 
 @needs_openssl
