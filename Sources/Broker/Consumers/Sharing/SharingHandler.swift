@@ -22,14 +22,18 @@ final class SharingHandler {
         }
         do throws(Refusal) {
             try ConsumerLimits.checkSize(name.utf8.count, of: "\"group\"", in: 1...context.settings.textBytes)
-            try ConsumerLimits.checkSize(
-                member.encoded.count, of: "the list of this user's roles, groups and topics",
-                in: 0...ConsumerLimits.announcementBytes)
+            try Self.checkSize(ofAnnouncement: member.encoded)
         } catch { return error }
         if let state = id.filter.exact.flatMap({ context.topics[$0] }), !state.isShareable {
             return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" works only with ordinary streams")
         }
         return capacityRefusal(of: member)
+    }
+
+    private static func checkSize(ofAnnouncement state: [UInt8]) throws(Refusal) {
+        try ConsumerLimits.checkSize(
+            state.count, of: "the list of this user's roles, groups and topics",
+            in: 0...ConsumerLimits.announcementBytes)
     }
 
     /// Returns an error if adding the member would exceed a limit of the user, the group or this event loop.
@@ -69,8 +73,10 @@ final class SharingHandler {
             return turn.schedule(.consumer(consumer.id, .rejoin), at: turn.now.monotonic + ConsumerLimits.rejoinDelay)
         }
         let state = member.encoded
-        guard state.count <= ConsumerLimits.announcementBytes else {
-            consumer.notify(.refused(.presenceLimit(context.settings.presence.perLoop)), &turn)
+        do throws(Refusal) {
+            try Self.checkSize(ofAnnouncement: state)
+        } catch {
+            consumer.notify(.refused(error), &turn)
             return consumers.groups.withdraw(key, &turn)
         }
         consumers.groups.announce(key, in: member.group, user: member.principal.user, state: state, &turn)
