@@ -13,6 +13,9 @@ package protocol Ledger: AnyObject {
     /// The number of cluster members, alive or not, including this node.
     var memberCount: Int { get }
 
+    /// The number of topics, including those that this loop has not heard of yet.
+    var topicCount: Int { get }
+
     /// The oldest version of the wire format that a live member uses.
     var lowestWireVersion: UInt8 { get }
 
@@ -98,6 +101,8 @@ package protocol Ledger: AnyObject {
 extension Ledger {
     /// The default for ledgers without a cluster.
     package var memberCount: Int { 1 }
+
+    package var topicCount: Int { 0 }
 
     /// The default for ledgers without a cluster.
     package func registryPosition(of origin: Origin) -> UInt64 { 0 }

@@ -145,6 +145,24 @@ struct DeliveryBacklogTests {
         #expect(refused.count == 2)
     }
 
+    @Test("counts a new topic towards the limit before its record is delivered")
+    func topicLimit() {
+        var settings = ShardSettings()
+        settings.topics.limit = 2
+        let bench = Bench(settings: settings)
+        let client = bench.open(0, Principal(user: "mallory", roles: ["user"]))
+        for name in ["a", "b"] {
+            _ = bench.ledger.createTopic(
+                TopicCreation(
+                    name: topic(name), kind: .stream, durability: .disk, owner: "mallory", groups: [],
+                    settings: TopicSettings(permission: .standard)))
+        }
+        bench.send(.createTopic(.init(name: topic("c"))), from: client)
+        bench.settle()
+        #expect(bench.ledger.registry.liveCount == 2)
+        #expect(bench.lines(client).contains { $0.hasPrefix("refused") })
+    }
+
     @Test("keeps waiting inputs in order, and releases each when its records are delivered")
     func waitingInputs() {
         var (inputs, order) = (WaitingInputs(), [UInt64]())

@@ -182,6 +182,8 @@ final class TestLedger: Ledger {
 
     var hasTopicChangeBacklog = false
 
+    var topicCount: Int { registry.liveCount }
+
     func definition(of name: TopicName) -> TopicDefinition? { registry.topic(name) }
 
     var lastSequence: UInt64 { sequence }

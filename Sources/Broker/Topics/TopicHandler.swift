@@ -273,7 +273,7 @@ final class TopicHandler {
                 {
                     return refusal
                 }
-            } else if context.topics.count >= context.settings.topics.ceiling, !create.name.isTopLevelSystem {
+            } else if topicCount >= context.settings.topics.ceiling, !create.name.isTopLevelSystem {
                 return tooManyTopics
             }
         }
@@ -304,19 +304,25 @@ final class TopicHandler {
     /// Returns a refusal if the cluster has no room for another topic; otherwise nil. Once the cluster has `limit`
     /// topics, a new topic is allowed only for admins, and for owners who have few topics.
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
-        guard context.topics.count >= limit else { return nil }
-        let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0]
+        let count = topicCount
+        guard count >= limit else { return nil }
+        // This loop does not know who owns the topics that it has not heard of yet. Assume that this owner does.
+        let unknown = count - context.topics.count
+        let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0] + unknown
         let extra = reserve(beyond: context.settings.topics.limit, forUserWith: own)
-        if extra > 0, context.topics.count < context.settings.topics.limit + extra { return nil }
+        if extra > 0, count < context.settings.topics.limit + extra { return nil }
         return tooManyTopics
     }
 
+    /// The number of topics that count towards the limits. A loop that is behind has not heard of the newest ones.
+    private var topicCount: Int { max(context.topics.count, context.ledger.topicCount) }
+
     private var tooManyTopics: Refusal {
         let needsMemory =
-            context.topics.count >= context.settings.topics.ceiling
+            topicCount >= context.settings.topics.ceiling
             || context.settings.topics.limit < ShardSettings().topics.limit
         return .unavailable(
-            "the cluster has \(context.topics.count) topics and cannot create more: delete unused topics"
+            "the cluster has \(topicCount) topics and cannot create more: delete unused topics"
                 + (needsMemory ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
     }
 

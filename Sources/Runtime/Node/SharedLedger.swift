@@ -210,6 +210,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var memberCount: Int { shared.read { $0.registry.members.count } }
 
+    package var topicCount: Int { shared.read { $0.registry.liveCount } }
+
     package var lowestWireVersion: UInt8 { shared.lowestWireVersion.load(ordering: .relaxed) }
 
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
