@@ -12,6 +12,10 @@ package protocol ReplicaLedger: AnyObject {
     /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
+    /// Whether the event loops have room for more records. If not, peers are told to stop sending. Records that are
+    /// already on their way are still admitted.
+    var hasRoom: Bool { get }
+
     /// Skips a range of records that no longer exist. Returns false if this node still lacks records that come before
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
@@ -44,6 +48,9 @@ package protocol ReplicaLedger: AnyObject {
 }
 
 extension ReplicaLedger {
+    /// This default is for types that have no limit on undelivered records.
+    package var hasRoom: Bool { true }
+
     /// Looks up the topic in `registry`. This default is for types that do not share their registry with other threads.
     package func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
 

@@ -103,15 +103,16 @@ extension Replication {
 
     private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn)
     {
-        let frame = lanes[index].frame(sequence, body, credit: credit(on: index))
+        let frame = lanes[index].frame(sequence, body, credit: credit(on: index, ledger: turn.ledger))
         precondition(frame.count <= settings.frameLimit, "the frame exceeds the size limit of the bus")
         turn.effects.append(.send(lanes[index].peer, frame))
     }
 
     /// How many bytes a peer may send. The result is 0 if the disk accepts no records, or if too many records are
-    /// waiting to be synced.
-    private func credit(on index: LaneIndex) -> UInt64 {
-        guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
+    /// waiting to be synced or delivered.
+    private func credit(on index: LaneIndex, ledger: any ReplicaLedger) -> UInt64 {
+        guard isAccepting, ledger.hasRoom else { return 0 }
+        guard lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
         return UInt64(max(0, min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)))
     }
 

@@ -4,6 +4,9 @@ import Model
 package struct LoopMailboxes: Sendable {
     /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true: 64 MiB.
     package static let limit = 64 << 20
+    /// The number of queued bytes above which peers must stop sending: 80 MiB. It is higher than ``limit``, so that
+    /// this node's own publishers cannot keep the peers' records out.
+    package static let peerLimit = 80 << 20
     /// The approximate memory that one record uses, in bytes, excluding its payload.
     static let overhead = 512
 
@@ -48,6 +51,9 @@ package struct LoopMailboxes: Sendable {
 
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
+
+    /// Whether an event loop is so far behind that peers must stop sending records.
+    package var isFullForPeers: Bool { boxes.contains { $0.bytes > Self.peerLimit } }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken: normally those whose mailbox was empty.
     ///

@@ -38,6 +38,8 @@ package final class SharedLedger: Sendable {
     /// Lets event loops check for a backlog of topic changes without taking the lock. They check on every request. If
     /// this is false, no loop has a backlog.
     private let mayHaveTopicChangeBacklog = Atomic(false)
+    /// A copy of ``LoopMailboxes/isFullForPeers``. Replication reads it for every frame, so it needs no lock.
+    let isFullForPeers = Atomic(false)
 
     private struct State {
         var sequencer: Sequencer
@@ -105,6 +107,7 @@ package final class SharedLedger: Sendable {
                 lastTopicChange.store(change.sequence, ordering: .releasing)
             }
             let woken = state.mailboxes.append(batch, from: loop)
+            noteSize(of: state.mailboxes)
             if !batch.isEmpty { queues.enqueue(batch) }
             return (result, woken, !batch.isEmpty)
         }
@@ -142,6 +145,7 @@ package final class SharedLedger: Sendable {
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
+            noteSize(of: state.mailboxes)
             let topics = state.sequencer.registry.liveTopics
             var heads: [TopicName: Cursor] = [:]
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
@@ -168,18 +172,28 @@ package final class SharedLedger: Sendable {
 
     func suspendWakeups(of loop: Int) { state.withLock { $0.mailboxes.suspendWakeups(of: loop) } }
 
-    func drainMailbox(_ loop: Int) -> [Sequenced] { state.withLock { $0.mailboxes.drain(loop) } }
+    func drainMailbox(_ loop: Int) -> [Sequenced] { drainMailbox(loop, atMost: .max).batch }
 
     func drainMailbox(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
-        state.withLock { $0.mailboxes.drain(loop, atMost: count) }
+        state.withLock { state in
+            defer { noteSize(of: state.mailboxes) }
+            return state.mailboxes.drain(loop, atMost: count)
+        }
     }
 
     func drainMailboxWithHeads(_ loop: Int, of topics: [TopicName]) -> (
         heads: [Cursor], sequence: UInt64, batch: [Sequenced]
     ) {
         state.withLock { state in
-            (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, state.mailboxes.drain(loop))
+            let batch = state.mailboxes.drain(loop)
+            noteSize(of: state.mailboxes)
+            return (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, batch)
         }
+    }
+
+    /// Call this method after each change to the mailboxes, while holding the lock.
+    private func noteSize(of mailboxes: LoopMailboxes) {
+        isFullForPeers.store(mailboxes.isFullForPeers, ordering: .relaxed)
     }
 
     var now: WallTime { clock() }
@@ -338,6 +352,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
             return (taken, sequencer.sequence)
         }
     }
+
+    package var hasRoom: Bool { !shared.isFullForPeers.load(ordering: .relaxed) }
 
     package func skip(_ run: AbsentRange) -> Bool {
         guard shared.sequence(from: nil, { sequencer, _ in sequencer.skip(run) }) else { return false }

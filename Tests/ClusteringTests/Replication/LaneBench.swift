@@ -6,6 +6,7 @@ import Model
 final class BenchLedger: ReplicaLedger {
     var sequencer: Sequencer
     var batch: [Sequenced] = []
+    var hasRoom = true
 
     init(node: UInt64) {
         let origin = Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: node * 100))

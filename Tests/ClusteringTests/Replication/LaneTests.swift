@@ -151,6 +151,26 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench))
     }
 
+    @Test("keeps the connection to a node whose event loops are full, and continues after its next heartbeat")
+    func fullMailboxes() {
+        var bench = bench()
+        bench.right.ledger.hasRoom = false
+        for step in 1...20 {
+            let now = MonotonicTime.zero + .milliseconds(300 * step)
+            bench.right.advance(to: now)
+            bench.left.advance(to: now)
+            bench.settle(at: now)
+            if step == 1 { publish(3, on: &bench.left) }
+        }
+        #expect(!vectorsAreEqual(bench))
+        #expect(bench.left.cycles == 0 && bench.right.cycles == 0)
+        #expect(bench.left.outages.isEmpty && bench.right.outages.isEmpty)
+        bench.right.ledger.hasRoom = true
+        bench.right.advance(to: .zero + .milliseconds(6_300))
+        bench.settle(at: .zero + .milliseconds(6_300))
+        #expect(vectorsAreEqual(bench))
+    }
+
     @Test("grants no credit while too much data waits for the disk")
     func backlog() {
         var settings = ReplicationSettings()

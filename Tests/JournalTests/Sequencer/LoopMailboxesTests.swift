@@ -74,11 +74,20 @@ struct LoopMailboxesTests {
         #expect(mailboxes.append(try records(13...13)) == [1])
     }
 
+    @Test("stop the peers while one of them is far over its limit")
+    func fullForPeers() throws {
+        var mailboxes = LoopMailboxes(loops: 1)
+        for sequence: UInt64 in 1...80 { _ = mailboxes.append(try records(sequence...sequence, payload: 1 << 20)) }
+        #expect(mailboxes.isFullForPeers)
+        _ = mailboxes.drain(0, atMost: 1)
+        #expect(!mailboxes.isFullForPeers)
+    }
+
     @Test("are full while one of them is over its limit")
     func full() throws {
         var mailboxes = LoopMailboxes(loops: 2)
         for sequence: UInt64 in 1...64 { _ = mailboxes.append(try records(sequence...sequence, payload: 1 << 20)) }
-        #expect(mailboxes.isFull)
+        #expect(mailboxes.isFull && !mailboxes.isFullForPeers)
         _ = mailboxes.drain(0)
         #expect(mailboxes.isFull)
         _ = mailboxes.drain(1, atMost: 1)
