@@ -54,6 +54,13 @@ extension PeerMessage {
 }
 
 extension Result<TopicPage, Refusal> {
+    /// The approximate memory that this result holds while it waits, in bytes.
+    package var waitingBytes: Int {
+        let overhead = 512
+        guard case .success(let page) = self else { return overhead }
+        return page.messages.reduce(overhead) { $0 + overhead + $1.record.payloadCount }
+    }
+
     /// Before a shard handles this result, it must deliver all records up to the returned local sequence number. Call
     /// this method when the result arrives.
     func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {

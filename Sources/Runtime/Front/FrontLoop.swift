@@ -61,8 +61,8 @@ package final class FrontLoop {
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
-    /// Pages of messages from the log that are waiting to be passed to the broker. The queue stays short, because each
-    /// session has only a few reads in progress.
+    /// Pages of messages from the log that are waiting to be passed to the broker. ``ServiceQueues`` limits their
+    /// total size.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
@@ -359,6 +359,7 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
+        jobs.pageArrived(bytes: result.waitingBytes)
         jobs.jobEnded(id, as: .logRead)
         afterDelivering(through: shard.lastRecordNeeded(for: id, result)) { [self] in
             pages.append((id, result))
@@ -371,6 +372,7 @@ package final class FrontLoop {
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
+            jobs.pageProcessed(bytes: result.waitingBytes)
             let now = settings.clock()
             turn.startSlice(at: now.monotonic)
             shard.page(id, result, at: now, into: &effects)
@@ -383,8 +385,8 @@ package final class FrontLoop {
     }
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
-        jobs.jobEnded(id, as: .description)
         afterTopicChanges { [self] in
+            jobs.jobEnded(id, as: .description)
             shard.described(id, result, into: &effects)
             executeEffects()
         }
@@ -548,8 +550,8 @@ package final class FrontLoop {
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
-        jobs.jobEnded(id, as: .presenceList)
         afterTopicChanges { [self] in
+            jobs.jobEnded(id, as: .presenceList)
             presenceInbox.append(.list(id, result))
             processPresence()
         }

@@ -8,6 +8,8 @@ struct ServiceQueues {
     private static let readLimit = 256
     /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
     private static let lookupLimit = 32
+    /// No log read starts while the pages that wait for the loop hold more than this many bytes: 16 MiB.
+    private static let waitingPageLimit = 16 << 20
 
     enum Kind {
         case logRead, description, presenceList
@@ -16,6 +18,9 @@ struct ServiceQueues {
     private var logReads = ServiceQueue(limit: readLimit)
     private var descriptions = ServiceQueue(limit: lookupLimit)
     private var presenceLists = ServiceQueue(limit: lookupLimit)
+    private var waitingPageBytes = 0 {
+        didSet { logReads.setPaused(waitingPageBytes > Self.waitingPageLimit) }
+    }
 
     /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
     /// the queues.
@@ -35,6 +40,11 @@ struct ServiceQueues {
         case .presenceList: presenceLists.jobEnded(id)
         }
     }
+
+    /// Counts a page that was read from the log, until ``pageProcessed(bytes:)`` is called.
+    mutating func pageArrived(bytes: Int) { waitingPageBytes += bytes }
+
+    mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
 
     /// Drops the waiting jobs of a closed session, and returns their ids.
     mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
@@ -65,6 +75,7 @@ private struct ServiceQueue {
     /// The running jobs that count toward the limit. Each job maps to the value that `round` had when the job started.
     private var inFlight: [ReadID: Int] = [:]
     private var round = 0
+    private var isPaused = false
     /// The waiting jobs of each session. A session without waiting jobs has no entry.
     private var waiting: [ConnectionID: Deque<Job>] = [:]
     /// The sessions that have waiting jobs, in round-robin order. Closed sessions may still be listed.
@@ -75,7 +86,7 @@ private struct ServiceQueue {
     /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
     /// the queue.
     mutating func add(_ id: ReadID, of connection: ConnectionID, start: @escaping () -> Void) {
-        guard inFlight.count >= limit else {
+        guard isPaused || inFlight.count >= limit else {
             inFlight[id] = round
             return start()
         }
@@ -108,8 +119,14 @@ private struct ServiceQueue {
         startWaiting()
     }
 
+    /// Stops or resumes the starting of jobs.
+    mutating func setPaused(_ isPaused: Bool) {
+        self.isPaused = isPaused
+        startWaiting()
+    }
+
     private mutating func startWaiting() {
-        while inFlight.count < limit, let connection = turns.popFirst() {
+        while !isPaused, inFlight.count < limit, let connection = turns.popFirst() {
             guard var jobs = waiting.removeValue(forKey: connection), let job = jobs.popFirst() else { continue }
             if !jobs.isEmpty {
                 waiting[connection] = jobs
