@@ -173,6 +173,39 @@ struct DeliveryBacklogTests {
         #expect(order == [5, 9, 2] && inputs.isEmpty)
     }
 
+    @Test("limits the bytes of waiting inputs")
+    func waitingBytes() {
+        var inputs = WaitingInputs()
+        for _ in 0..<64 { inputs.append(needing: 1, bytes: 1 << 20) {} }
+        #expect(inputs.isFull)
+        _ = inputs.removeNext(deliveredThrough: 1)
+        #expect(!inputs.isFull)
+    }
+
+    @Test("refuses large requests and replies while too many bytes wait")
+    func payloadBudget() {
+        let budget = PayloadBudget(limit: 4_000)
+        let id = RequestID(origin: TestLedger.origin(2), loop: 1, number: 7)
+        let large = [UInt8](repeating: 0x31, count: 2_000)
+        func outcome(_ message: PeerMessage) -> String {
+            switch budget.admit(message) {
+            case .admitted(.failed(id, _, "s"), 0): "failed"
+            case .admitted(_, let reserved): "\(reserved)"
+            case .declined(.unanswered(id, .busy, "s"), id.origin.node, 1): "busy"
+            case .declined: "other"
+            }
+        }
+        let reply = PeerMessage.reply(id, payload: large, isLast: false, from: "s")
+        let request = PeerMessage.request(
+            RoutedRequest(
+                id: id, connection: publisher, session: "s", topic: topic("t"), user: "", timeout: .seconds(1),
+                payload: large))
+        let small = PeerMessage.reply(id, payload: [0x31], isLast: true, from: "s")
+        #expect([reply, request, reply, request, small].map(outcome) == ["2000", "2000", "failed", "busy", "0"])
+        budget.release(2_000)
+        #expect([reply, reply].map(outcome) == ["2000", "failed"])
+    }
+
     private func draft(_ text: String) -> Draft {
         Draft(
             topic: topic("t"), event: "", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,

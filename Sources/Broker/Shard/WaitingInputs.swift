@@ -13,24 +13,29 @@ package struct WaitingInputs {
     /// When this many inputs are waiting, the event loop delivers all pending records without pausing. This keeps the
     /// queue from growing further.
     private static let limit = 65_536
+    /// The event loop does the same when the inputs hold this many bytes: 64 MiB.
+    private static let byteLimit = 64 << 20
 
-    private var inputs = Deque<(sequence: UInt64, run: () -> Void)>()
+    private var inputs = Deque<(sequence: UInt64, bytes: Int, run: () -> Void)>()
+    private var bytes = 0
 
     package init() {}
 
     package var isEmpty: Bool { inputs.isEmpty }
 
-    package var isFull: Bool { inputs.count >= Self.limit }
+    package var isFull: Bool { inputs.count >= Self.limit || bytes >= Self.byteLimit }
 
     /// Adds an input that needs all records up to the local sequence number `sequence`.
-    package mutating func append(needing sequence: UInt64, _ run: @escaping () -> Void) {
-        inputs.append((sequence, run))
+    package mutating func append(needing sequence: UInt64, bytes: Int = 0, _ run: @escaping () -> Void) {
+        inputs.append((sequence, bytes, run))
+        self.bytes += bytes
     }
 
     /// Removes and returns the oldest input. Returns nil if that input is still waiting for a record after `sequence`.
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()
+        bytes -= first.bytes
         if inputs.isEmpty { inputs = [] }
         return first.run
     }
@@ -50,6 +55,24 @@ extension PeerMessage {
         case .directory(.save), .consumer(.inquiry), .consumer(.answer), .numbering(.locate): ledger.lastSequence
         default: ledger.lastTopicChange
         }
+    }
+}
+
+extension QueryChunk {
+    /// The approximate memory that the rows hold, in bytes.
+    package var waitingBytes: Int {
+        var bytes = 0
+        for row in rows {
+            bytes += row.values.count * MemoryLayout<QueryValue>.stride
+            for value in row.values {
+                switch value {
+                case .text(let text): bytes += text.utf8.count
+                case .json(let data), .blob(let data): bytes += data.count
+                default: break
+                }
+            }
+        }
+        return bytes
     }
 }
 

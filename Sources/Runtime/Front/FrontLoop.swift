@@ -311,14 +311,18 @@ package final class FrontLoop {
 
     /// Runs `input` once the broker has delivered all records up to the local sequence number `sequence`. Inputs run in
     /// the order in which they were passed. See ``WaitingInputs``.
+    ///
+    /// - Parameter bytes: the size of the data that `input` holds, unless another limit covers that data.
     @inline(__always)
-    private func afterDelivering(through sequence: UInt64, _ input: @escaping () -> Void) {
+    private func afterDelivering(through sequence: UInt64, bytes: Int = 0, _ input: @escaping () -> Void) {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
-        waitingInputs.append(needing: sequence, input)
+        waitingInputs.append(needing: sequence, bytes: bytes, input)
         if waitingInputs.isFull {
             shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
             executeEffects()
-            waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough)?()
+            while waitingInputs.isFull, let next = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
+                next()
+            }
         }
         if !isDeliveryDue { deliver() }
     }
@@ -326,8 +330,8 @@ package final class FrontLoop {
     /// Runs `input` once this loop's part of the broker has applied every topic change that the node has received so
     /// far.
     @inline(__always)
-    private func afterTopicChanges(_ input: @escaping () -> Void) {
-        afterDelivering(through: ledger.lastTopicChange, input)
+    private func afterTopicChanges(bytes: Int = 0, _ input: @escaping () -> Void) {
+        afterDelivering(through: ledger.lastTopicChange, bytes: bytes, input)
     }
 
     /// Called when more records are synced or replicated, if this loop is waiting for them.
@@ -393,7 +397,7 @@ package final class FrontLoop {
     }
 
     func queried(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
-        afterTopicChanges { [self] in processQueryResult(id, result) }
+        afterTopicChanges(bytes: (try? result.get())?.waitingBytes ?? 0) { [self] in processQueryResult(id, result) }
     }
 
     private func processQueryResult(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
@@ -436,7 +440,7 @@ package final class FrontLoop {
 
     func presenceChanged(_ events: [PresenceEvent]) {
         webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
-        afterTopicChanges { [self] in enqueuePresence(events) }
+        afterTopicChanges(bytes: events.reduce(0) { $0 + $1.entry.state.count }) { [self] in enqueuePresence(events) }
     }
 
     private func enqueuePresence(_ events: [PresenceEvent]) {
@@ -484,13 +488,17 @@ package final class FrontLoop {
         }
     }
 
-    func deliver(_ peerMessage: PeerMessage) {
+    /// - Parameter reserved: the bytes that the message holds in the loop's ``PayloadBudget``.
+    func deliver(_ peerMessage: PeerMessage, reserved: Int) {
         if polling.isActive { deliver() }
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
         if peerMessage.skipsWaitingInputs { return route(peerMessage) }
-        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in route(peerMessage) }
+        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in
+            port.payloads.release(reserved)
+            route(peerMessage)
+        }
     }
 
     private func route(_ peerMessage: PeerMessage) {
@@ -543,7 +551,7 @@ package final class FrontLoop {
     }
 
     func returnUndelivered(_ peerMessage: PeerMessage) {
-        afterTopicChanges { [self] in
+        afterTopicChanges(bytes: peerMessage.payloadCount) { [self] in
             shard.lost(peerMessage, at: settings.clock(), into: &effects)
             executeEffects()
         }

@@ -14,6 +14,8 @@ package struct FrontPort: Sendable {
     /// The highest local sequence number that is safely replicated: a majority of the replicas have synced this node's
     /// records up to it.
     let replicas = DurabilityGauge()
+    /// Limits the size of the messages from other loops that wait for this loop.
+    let payloads = PayloadBudget()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
     package static func start(
@@ -70,7 +72,14 @@ package struct FrontPort: Sendable {
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
-    package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
+    /// If too many bytes already wait for the loop, the message is refused (``PayloadBudget``).
+    package func deliver(_ peerMessage: PeerMessage) {
+        switch payloads.admit(peerMessage) {
+        case .admitted(let message, let reserved): run { $0.deliver(message, reserved: reserved) }
+        case .declined(let answer, let node, let sender):
+            run { $0.services.send(answer, to: node, loop: sender, from: $0.index) }
+        }
+    }
 
     /// Gives an undeliverable message back to the loop that sent it.
     package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
