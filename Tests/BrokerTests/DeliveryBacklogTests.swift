@@ -13,6 +13,7 @@ struct DeliveryBacklogTests {
     init() {
         var settings = ShardSettings()
         settings.groups.perTopic = 4
+        settings.topics.limit = 6
         let bench = Bench(settings: settings, receiversPerStep: 256)
         self.bench = bench
         bench.create("t")
@@ -147,20 +148,14 @@ struct DeliveryBacklogTests {
 
     @Test("counts a new topic towards the limit before its record is delivered")
     func topicLimit() {
-        var settings = ShardSettings()
-        settings.topics.limit = 2
-        let bench = Bench(settings: settings)
-        let client = bench.open(0, Principal(user: "mallory", roles: ["user"]))
-        for name in ["a", "b"] {
-            _ = bench.ledger.createTopic(
-                TopicCreation(
-                    name: topic(name), kind: .stream, durability: .disk, owner: "mallory", groups: [],
-                    settings: TopicSettings(permission: .standard)))
+        let clients = (102..<108).map { bench.open($0, Principal(user: "mallory", roles: ["user"])) }
+        let arrival = bench.ledger.lastSequence
+        submit(burst, from: publisher)
+        for (number, client) in clients.enumerated() {
+            #expect(submit([.createTopic(.init(name: topic("new\(number)")))], from: client, arrival: arrival) == 1)
         }
-        bench.send(.createTopic(.init(name: topic("c"))), from: client)
-        bench.settle()
-        #expect(bench.ledger.registry.liveCount == 2)
-        #expect(bench.lines(client).contains { $0.hasPrefix("refused") })
+        #expect(bench.shard.isBehind)
+        #expect(bench.ledger.registry.liveCount == 6)
     }
 
     @Test("keeps waiting inputs in order, and releases each when its records are delivered")
