@@ -44,7 +44,8 @@ package protocol Ledger: AnyObject {
 
     /// Deletes a topic.
     ///
-    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
+    /// - Parameter known: the topic definition that the caller used to check the client's permission. If the topic's
+    ///   permissions have changed since then, the deletion is refused. Pass nil to skip this check.
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
 
     /// Atomically replaces a topic with an empty one that has the same name and definition.
@@ -59,19 +60,19 @@ package protocol Ledger: AnyObject {
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
-    /// Returns a topic's latest definition, or nil if the topic does not exist. It may be newer than this loop's own
-    /// copy.
+    /// Returns a topic's latest definition, or nil if the topic does not exist. The result may be newer than this
+    /// loop's own copy of the definition.
     func definition(of name: TopicName) -> TopicDefinition?
 
     /// The local sequence number of the newest record.
     var lastSequence: UInt64 { get }
 
-    /// Whether any event loop has a long backlog of topic changes to apply. A loop handles no requests until it has
-    /// applied them all, so callers should hold back further changes.
+    /// Whether any event loop has a long backlog of topic changes to apply. If so, callers should delay further
+    /// changes, because a loop handles no requests until its backlog is empty.
     var hasTopicChangeBacklog: Bool { get }
 
-    /// Tells the ledger how many wildcard subscriptions this loop has. The more there are, the more a topic change can
-    /// cost.
+    /// Tells the ledger how many wildcard subscriptions this loop has. The ledger uses the count to estimate how long
+    /// the loop needs to apply a topic change.
     func setWildcardCount(_ count: Int)
 
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
@@ -119,7 +120,8 @@ extension Ledger {
         destroyTopic(name, authorizedBy: nil)
     }
 
-    /// The default for ledgers that only one thread uses.
+    /// Default implementation: deletes the topic and creates it again. These two steps are safe only if a single thread
+    /// uses the ledger.
     package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
         destroyTopic(known.name, authorizedBy: known).flatMap { _ in
             createTopic(
@@ -141,13 +143,13 @@ extension Ledger {
     /// The default for ledgers with one loop.
     package var hasTopicChangeBacklog: Bool { false }
 
-    /// The default for ledgers with one loop.
+    /// Does nothing by default, because a ledger with only one event loop does not need the count.
     package func setWildcardCount(_ count: Int) {}
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}
 
-    /// The default for ledgers that always wake their loop.
+    /// Does nothing by default, so the ledger always wakes its event loop.
     package func suspendWakeups() {}
 
     /// Publishes a message to a system topic. If the topic does not exist, creates it first.

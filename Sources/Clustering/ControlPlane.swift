@@ -10,15 +10,15 @@ package struct ControlPlane {
     package private(set) var replication: Replication
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to disconnect from removed members, or nil if no disconnect is pending. Set when a removal is synced. It
-    /// starts at zero so that members removed before a restart are disconnected at once.
+    /// When to disconnect from removed members; nil if there is nothing to do. The node sets this time once a member's
+    /// removal is on disk. The initial value is zero, so a restarted node disconnects from removed members at once.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that was last sent to the event loops, or nil if the list must be resent.
     private var toldPeers: UInt64?
     /// Whether this node is leaving at an operator's request. A node normally stops as soon as it learns that it was
     /// removed, but a leaving node keeps running for a while.
     private var isLeaving = false
-    /// Whether this node is leaving the cluster, and another member has confirmed that this node was removed.
+    /// Whether another member has confirmed this node's removal. Only set while this node is leaving the cluster.
     package private(set) var isReleased = false
 
     /// How long the connection to a removed member stays open after the removal is synced. This gives the member time
@@ -32,8 +32,8 @@ package struct ControlPlane {
 
     /// An event that the control plane must process.
     package enum Input: Sendable {
-        /// The new membership state, and the effects that its last update produced. The caller has already sent the
-        /// packets and hellos among those effects.
+        /// Membership has been updated. Carries the new state and the effects of the update. Some effects ask to send a
+        /// packet or a handshake message; the caller has already performed those.
         indirect case membership(Membership, [MembershipEffect])
         /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
@@ -59,8 +59,8 @@ package struct ControlPlane {
         case reportLivingPeers
         /// Whether the disk accepts records.
         case accepting(Bool)
-        /// The node is about to leave the cluster permanently, so it must not stop immediately when it learns of its
-        /// removal.
+        /// The node is about to leave the cluster permanently. A node normally stops as soon as it learns that it was
+        /// removed. After this input, it keeps running instead.
         case leaving
         /// The node's departure is cancelled.
         case staying
@@ -110,7 +110,7 @@ package struct ControlPlane {
     /// How far this node's registry lags behind the registries of its peers.
     ///
     /// - Parameters:
-    ///   - held: the positions that this node has received, synced or not.
+    ///   - held: which records this node has received, including those that are not on disk yet.
     ///   - members: the members in this node's registry.
     ///   - topics: the number of topic names in this node's registry.
     package func registryLag(held: VersionVector, members: [NodeID], topics: Int) -> RegistryLag {
@@ -121,9 +121,9 @@ package struct ControlPlane {
                 peer.origins.filter { peer[$0, .system] > held[$0, .system] }
             })
         guard behind.isEmpty else {
-            // Measure progress as the number of records received plus the number of known topics. Messages count
-            // because they share a stream with the registry's records. Topics count because those that arrive in a
-            // snapshot do not advance any position.
+            // Progress is the number of received records plus the number of known topics. The records include ordinary
+            // messages, because these arrive in the same stream as changes to the registry. Topics are counted
+            // separately, because a snapshot adds topics without adding records.
             let positions = behind.flatMap(held.positions(of:))
             return .fetching(progress: positions.reduce(UInt64(topics), &+))
         }
@@ -214,8 +214,8 @@ package struct ControlPlane {
 
     /// Converts the effects of replication to effects of the control plane.
     private mutating func collectEffects(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
-        // Update the event loops' list of peers first. A loop must know that a peer is unreachable before its
-        // undelivered messages to that peer are returned.
+        // Update the event loops' list of peers first. The effects below may tell a loop that its messages to a peer
+        // were not delivered. By then, the loop must know that the peer is unreachable.
         reportLivingPeers(into: &effects)
         for effect in turn.effects {
             guard case .presence(let shifts) = effect else {

@@ -8,8 +8,8 @@ package enum RegistryLag: Hashable, Sendable {
     case connecting
     /// A living peer has registry records that this node lacks. `progress` changes whenever more records arrive.
     case fetching(progress: UInt64)
-    /// This node has the metadata of all the living peers that it knows, but other peers may exist. It has no news yet
-    /// of at least one member or configured join address.
+    /// This node has the metadata of all the living peers that it knows, but there may be more peers. A cluster member
+    /// or a configured join address has not been heard from yet.
     case unknownPeers
     case caughtUp
 }
@@ -25,8 +25,8 @@ package struct StartupWait {
     /// How long a starting node keeps looking for more peers. The first peers that it finds may have just started too,
     /// and have outdated metadata. An up-to-date peer can take up to 1 s to notice this node.
     private static let furtherPeersLimit = Duration.milliseconds(1_500)
-    /// How long a starting node waits for a living peer to report which records it has. The timer restarts whenever
-    /// missing records arrive.
+    /// How long a starting node waits for a live peer's list of records. The timer restarts whenever the node receives
+    /// records that it was missing.
     private static let laneLimit = Duration.seconds(5)
     /// How long the node waits for the next missing record to arrive. This is long enough to repeat a failed request.
     private static let stallLimit = Duration.seconds(10)

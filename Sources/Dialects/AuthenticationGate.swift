@@ -2,10 +2,11 @@ import Broker
 import JSON
 import Model
 
-/// Filters a client's messages until it has authenticated. Only authentication messages and a few harmless ones pass;
-/// all others are refused.
+/// Refuses most messages from a client that has not authenticated yet. Only authentication messages and a few harmless
+/// messages get through.
 ///
-/// The gate parses only the top level of a message's JSON, to find its type and the `id` to put in a refusal.
+/// The gate parses only the top level of a message's JSON. That is enough to find the message's type, and the `id` for
+/// a refusal.
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480

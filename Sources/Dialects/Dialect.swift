@@ -32,8 +32,8 @@ package protocol Dialect: AnyObject {
     /// - Parameter verdict: the result of checking the upgrade request's token, cookie and origin.
     func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal>
 
-    /// Translates the node's WebSocket close code to the code that this protocol's clients expect. For example, the
-    /// node closes connections with 1012 when it is drained, and Centrifugo's protocol uses 3001 for that.
+    /// Translates the node's WebSocket close code to the code that this protocol's clients expect. For example, a node
+    /// that is shutting down closes its connections with 1012, but Centrifugo clients expect 3001.
     func closeCode(for code: UInt16, reason: String) -> UInt16
 
     /// Returns the requests to run automatically once the client is authenticated. For example, some endpoints
@@ -49,9 +49,9 @@ package protocol Dialect: AnyObject {
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default: false.
     ///
-    /// If true, notices about lost messages and ended subscriptions skip the queue of events for a slow client. A
-    /// delayed notice could arrive after the client has subscribed again, and the handler would apply it to the wrong
-    /// subscription.
+    /// If true, the handler is told at once about lost messages and ended subscriptions, even if earlier events are
+    /// still queued for a slow client. If such a notice waited in the queue, the client could subscribe again in the
+    /// meantime. The handler would then apply the notice to the new subscription by mistake.
     var tracksSubscriptions: Bool { get }
 
     /// The approximate size in bytes of the requests and replies that this handler holds. A node that is short of
@@ -98,7 +98,7 @@ package protocol Dialect: AnyObject {
     /// Returns the requests that must still run after the connection has closed. They get no replies.
     func finalRequests() -> [Request]
 
-    /// Whether the connection is closed (1000) after this reply.
+    /// Whether to close the connection after this reply. The WebSocket close code is 1000 (normal).
     func ends(after reply: Reply, to reference: RequestReference) -> Bool
 
     /// Whether replies to this request are sent as binary messages.
@@ -147,8 +147,8 @@ extension Dialect {
 /// A protocol handler that streams events in one HTTP response. The client sends one request, and after that only
 /// reads.
 ///
-/// ``Dialect/encoding`` encodes the body of a message once for all receivers. ``ending(of:)`` adds the part that
-/// differs for each receiver.
+/// The body of a message is encoded once for all receivers (see ``Dialect/encoding``). Then ``ending(of:)`` adds the
+/// part that differs for each receiver.
 package protocol StreamDialect: Dialect {
     static var contentType: String { get }
 

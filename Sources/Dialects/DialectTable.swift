@@ -13,7 +13,8 @@ package struct ConversationContext: Sendable {
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
     package var centrifugo: (any CentrifugoAuthority)?
-    /// Whether the request's `Origin` may use the node without a token. Always true for clients that are not browsers.
+    /// Whether the web page that sent the request may use the node without a token. This depends on the `Origin`
+    /// header. Always true for clients that are not browsers.
     package var isOriginAllowed = true
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
@@ -137,7 +138,8 @@ package enum DialectTable {
     static func isPath(_ path: String, _ pattern: String) -> Bool {
         let slash = UInt8(ascii: "/")
         let wanted = pattern.utf8.split(separator: slash, omittingEmptySubsequences: false)
-        // A client can send thousands of segments. One more than the pattern has is enough to reject the path.
+        // Limit the splitting, because a client can send a path with thousands of segments. One extra segment already
+        // shows that the path does not match.
         let found = path.utf8.split(separator: slash, maxSplits: wanted.count, omittingEmptySubsequences: false)
         guard found.count == wanted.count else { return false }
         return zip(found, wanted).allSatisfy { $1.elementsEqual("*".utf8) ? !$0.isEmpty : $0.elementsEqual($1) }

@@ -4,7 +4,7 @@ import Model
 ///
 /// Each message is encoded once per format, and all subscribers with that format share the bytes.
 package struct EventEncoding: Hashable, Sendable {
-    /// Together with `variant`, identifies the encoding within the process.
+    /// The encoding's number. Within the process, `id` and `variant` together identify an encoding.
     package let id: UInt8
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
@@ -37,8 +37,9 @@ package struct EventEncoding: Hashable, Sendable {
     package func hash(into hasher: inout Hasher) { hasher.combine(storedHash) }
 }
 
-/// The event format of a branch (an additional session on a connection): a body that is encoded once for all receivers,
-/// wrapped in bytes that are specific to the branch.
+/// The format of the events that are sent to a branch. A branch is an additional session on a connection.
+///
+/// The body of an event is encoded once for all receivers. Each branch adds its own bytes before and after the body.
 package struct BranchForm: Hashable, Sendable {
     package let body: EventEncoding
     /// The bytes before the body.
@@ -55,7 +56,7 @@ package struct BranchForm: Hashable, Sendable {
     /// Returns the text of one event.
     package func text(of item: Sequenced) -> [UInt8] { text(around: body.encode(item)) }
 
-    /// Returns the text of an event whose body is already encoded.
+    /// Returns the full text of an event: `head`, then the encoded body, then `tail`.
     package func text(around body: [UInt8]) -> [UInt8] {
         var text: [UInt8] = []
         text.reserveCapacity(head.count + body.count + tail.count)

@@ -1,7 +1,7 @@
 import Model
 
-/// A message's unique id, which is the same in every protocol. It consists of the process that wrote the message and
-/// the message's timestamp, in base64url.
+/// A message's unique id, which is the same in every protocol. The id contains the message's origin (the process that
+/// wrote it) and its timestamp, encoded as base64url.
 package enum MessageIdentifier {
     /// The length of an id in bytes.
     package static let length = 32

@@ -17,14 +17,15 @@ package struct NoOpMessages {
     /// Whether the connection must yield to other connections.
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
-    /// Counts the no-ops among the requests that were parsed from one client message. Each ping or refused request
-    /// counts as one, and so does an empty list.
+    /// Counts the no-ops in one message from the client. `requests` are the requests in that message. Each ping and
+    /// each refused request is one no-op. A message without any requests is also one no-op.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
         for request in requests { note(request) }
     }
 
-    /// Counts a client's message if it is a no-op, judging by the steps that it produced.
+    /// Counts the no-ops in one message from the client. `steps` is what the protocol adapter returned for that
+    /// message.
     package mutating func note(_ steps: [DialectStep]) {
         var hasRequest = false
         for step in steps {
@@ -39,9 +40,9 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts a client's binary message if it is a no-op.
+    /// Counts a client's binary message if it gives the broker no work.
     ///
-    /// A non-empty message that produced no steps is not counted, because it may be the first part of a packet.
+    /// If `steps` is empty but the message is not, the message may be the first part of a packet, so it is not counted.
     /// MQTT.js, for example, splits one packet into several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }

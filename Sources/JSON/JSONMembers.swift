@@ -15,13 +15,13 @@ package struct ExpectedJSON: Hashable, Sendable {
     package var size: Int { canonicalForm.count }
 }
 
-/// An index of a JSON object's members that makes repeated comparisons of their values fast.
+/// An index of a JSON object's members. It speeds up comparing the same values many times.
 ///
 /// A value must be normalized before it is compared, and that is slow: about 0.1 s for a megabyte of small numbers. So
-/// the result is cached. Two cheap checks often avoid the work altogether: equal values have the same type, and the
-/// same number of commas and brackets outside strings.
+/// the normalized value is cached. Often it is not needed at all: two values cannot be equal if they have different
+/// types, or different numbers of commas and brackets outside strings.
 package struct JSONMembers: Sendable {
-    /// A member's value, and what has been computed from it so far.
+    /// A member of the JSON object, with cached data that speeds up comparisons.
     private struct Member {
         /// The range of the key in `keys`.
         let key: Range<Int>
@@ -66,8 +66,10 @@ package struct JSONMembers: Sendable {
     /// How many members are stored.
     package var count: Int { members.count }
 
-    /// Looks up a key. `hash` is the key's slot in `positions`. `index` is its index in `members`, or nil if the key is
-    /// missing.
+    /// Looks up a key.
+    ///
+    /// - Returns: `hash`, which says where the key belongs in `positions`, and `index`, which says where the key is in
+    ///   `members`. If the key is missing, `index` is nil.
     private func find(_ key: [UInt8]) -> (hash: Int, index: Int?) {
         var hasher = Hasher()
         key.withUnsafeBytes { hasher.combine(bytes: $0) }

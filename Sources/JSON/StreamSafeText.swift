@@ -3,8 +3,8 @@ extension String {
     /// name of up to 255 bytes is never changed.
     private static var combiningMarkLimit: Int { 128 }
 
-    /// The text with its very long sequences of combining marks broken up by the invisible character U+034F (as in UAX
-    /// #15 §13).
+    /// A copy of the text without very long sequences of combining marks. Such sequences are split by inserting the
+    /// invisible character U+034F (as in UAX #15 §13).
     ///
     /// Swift sorts each sequence of marks whenever it compares or hashes a string. The sorting takes quadratic time, so
     /// the sequences must be short.
@@ -29,7 +29,8 @@ extension Unicode.Scalar {
     fileprivate var isReordered: Bool {
         switch value {
         case ..<0x300: false
-        // These Tibetan vowels have the combining class 0, but they decompose into combining marks.
+        // These Tibetan vowels have the combining class 0. But normalization splits them into combining marks, which
+        // can be reordered.
         case 0xF73, 0xF75, 0xF81: true
         default: properties.canonicalCombiningClass != .notReordered
         }

@@ -33,8 +33,8 @@ public final class RoostClient: Sendable {
     /// The default timeout of a publish. Nodes detect duplicate message ids for 5 minutes. The timeout is shorter, so
     /// that all retries fall within that time.
     public static let publishTimeout = Duration.seconds(240)
-    /// How much longer than a request's timeout the client waits, so that the node's own timeout error can arrive
-    /// first.
+    /// Extra time that the client waits after a request's timeout has passed. This gives the node's own timeout error
+    /// time to arrive.
     private static let requestGrace = Duration.seconds(5)
     /// The maximum number of notices buffered for a reader. When the buffer is full, the oldest notice is dropped.
     private static let noticeLimit = 1_000

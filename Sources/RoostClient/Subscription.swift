@@ -137,8 +137,8 @@ public struct Publication: Sendable {
     public var published: Published {
         get async throws {
             do {
-                // A fire-and-forget publish gets no response, so wait until it is written to the socket. Without this
-                // wait, a fast publisher could exhaust memory.
+                // A fire-and-forget call gets no response, so wait until the message is written to the socket.
+                // Otherwise a fast publisher could exhaust memory.
                 if isFireAndForget { try await call.sent() }
                 return Published(json: isFireAndForget ? [:] : try await call.value ?? [:])
             } catch var error as RoostError {

@@ -4,20 +4,21 @@ import Model
 package enum AccessAction: String, Sendable, CaseIterable {
     /// Subscribe and read history. Needs Read in the topic's permission mask.
     case read
-    /// Publish. Needs Execute in a stream's permission mask. For a table, it needs Create, Update or Delete, depending
-    /// on the event.
+    /// Publish. In a stream, this needs Execute in the topic's permission mask. In a table, this needs Create, Update
+    /// or Delete, depending on what the message does to its row.
     case write
     /// Receive messages as a member of a queue group, or answer a topic's requests. This takes work away from other
     /// consumers, so read access is not enough.
     ///
-    /// Two checks apply. The topic's permission mask must grant Read and the rights that ``write`` needs. The user's
-    /// roles must grant `read`, and either `consume` or `write`.
+    /// Two checks apply:
+    /// - The topic's permission mask must allow both reading and publishing (see ``read`` and ``write``).
+    /// - The user's roles must grant `read`, and either `consume` or `write`.
     case consume
     /// Create a topic. No permission mask applies, because the topic does not exist yet.
     case create
-    /// Delete a topic and change its settings. Needs Delete in the permission mask.
+    /// Delete a topic or change its settings. The topic's permission mask must grant Delete.
     case manage
-    /// See the metrics of the node and the cluster. No permission mask applies.
+    /// View the metrics of the node and the cluster. The permission masks of topics do not apply.
     case monitor
 }
 
@@ -47,18 +48,20 @@ package struct Grant: Equatable, Sendable {
 /// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has separate
 /// rights for the topic's owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
-/// A token can restrict its user further with a `topics` claim, even if the user is an admin. To create a topic, the
-/// user needs an entry in the claim's `manage` list. To see metrics, the user needs an entry in its `read` list.
+/// A token can restrict its user further with a `topics` claim, even if the user is an admin. The user may then create
+/// only topics that match the claim's `manage` list. The user may see metrics only if the claim's `read` list contains
+/// `#` or `$monitor`.
 ///
 /// Users with the `monitor` permission can read `$audit`. Nobody can write to that topic.
 package struct AccessPolicy: Equatable, Sendable {
-    /// The built-in role that bypasses all role and permission mask checks.
+    /// The built-in role for administrators. It passes every check of roles and of permission masks.
     package static let admin = "admin"
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// Centrifugo users are managed by another application (``Principal/isForeign``). For them, topic filters with the
-    /// user name placeholder `{sub}` work only in this role.
+    /// A role's topic filters can contain `{sub}`, which stands for the user's name. Centrifugo users belong to another
+    /// application (``Principal/isForeign``), so such filters normally give them no rights. The filters of this role
+    /// are the only exception.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -198,8 +201,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why `principal` may not join a group with a wildcard filter; nil if it may.
     ///
-    /// The roles must grant `read`, and either `consume` or `write`. It does not matter on which topics, because access
-    /// to each matching topic is checked separately.
+    /// The roles must grant `read`, and either `consume` or `write`. A grant on any topic is enough here, because
+    /// access to each matching topic is checked separately.
     func wildcardGroupRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.consume) || $0.actions.contains(.write) }
         guard isAdmin(principal) || hasGrant else { return refusal(.consume, filter.text, principal) }
@@ -220,9 +223,9 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Returns the reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing, except that roles are not checked on a system topic. There,
-    /// only the topic's permission mask and the token's `topics` claim apply. The mask can be trusted, because only
-    /// admins can create system topics.
+    /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role: it
+    /// is enough that the topic's permission mask and the token's `topics` claim allow publishing. The mask can be
+    /// trusted, because only admins can create system topics.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -254,10 +257,11 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Whether an action is allowed on a topic.
     ///
-    /// Most actions must be allowed explicitly. Consuming needs `read`, and either `consume` or `write`. Permission to
-    /// read or consume a topic also covers its dead-letter topic.
+    /// The action must be granted explicitly, with two exceptions:
+    /// - Consuming needs `read`, and either `consume` or `write`.
+    /// - A user who may read or consume a topic may do the same with its dead-letter topic.
     ///
-    /// - Parameter isNamed: whether the user's roles or token explicitly allow an action on a topic.
+    /// - Parameter isNamed: whether the user's roles or token explicitly grant an action on a topic.
     fileprivate static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
@@ -278,15 +282,15 @@ package struct AccessPolicy: Equatable, Sendable {
 }
 
 extension Principal {
-    /// Returns the user groups to assign to a new topic that this principal creates for `owner`.
+    /// Returns the user groups for a new topic that this principal creates for `owner`.
     ///
-    /// A topic that is created for another user does not inherit the creator's groups. That user cannot see who is in
-    /// them, and could give rights to strangers by mistake. Groups whose names start with `$` are still inherited,
-    /// because applications such as Pusher need them to access their channels.
+    /// Normally, the topic gets the creator's groups. But if the owner is another user, the topic gets only the groups
+    /// whose names start with `$`. Applications such as Pusher need those to access their channels. The other groups
+    /// are left out because the owner cannot see their members, and could give rights to strangers by mistake.
     ///
-    /// A topic that an anonymous client creates for itself also gets ``TopicDefinition/anonymousGroup``, unless the
-    /// client is an admin. The reason: while authentication is off, every client is an anonymous admin. Topics from
-    /// that time must not belong to all anonymous clients once authentication is switched on.
+    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``.
+    /// Admins are an exception, because every client is an anonymous admin while authentication is off. Without the
+    /// exception, their topics would belong to all anonymous clients after authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
         let groups = groups.filter { $0 != TopicDefinition.anonymousGroup }
         guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
@@ -327,8 +331,8 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
-    /// The group that marks a topic as owned by all anonymous clients. A topic that has an empty owner name and lacks
-    /// this group belongs to nobody. The group has no members, even if a token lists it.
+    /// This group is only a marker: it has no members, even if a token lists it. A topic with an empty owner name
+    /// belongs to all anonymous clients if it has this group, and to nobody otherwise.
     fileprivate static let anonymousGroup = "$anonymous"
 
     /// The rights that apply to rows.
@@ -348,10 +352,10 @@ extension TopicDefinition {
         }
     }
 
-    /// Whether the topic's permission mask allows the action for a user of another application, such as Centrifugo (see
-    /// ``Principal/delegatedRights``).
+    /// Whether the topic's permission mask allows the action for a client with ``Principal/delegatedRights``, such as a
+    /// Centrifugo client.
     ///
-    /// These users always count as guests, even if one has the same name as the topic's owner.
+    /// Such a client always counts as a guest, even if its user has the same name as the topic's owner.
     fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
         let needed: PermissionMask.Rights = action == .read ? .read : .execute
         return kind == .stream && settings.permission.guest.contains(needed)

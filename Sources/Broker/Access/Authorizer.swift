@@ -60,8 +60,8 @@ package final class Authorizer {
 
     /// Returns the result of a read if the session may still read the topic, and a refusal otherwise.
     ///
-    /// The second check is needed because reads run later, on another thread. Their result can contain data that was
-    /// written after the session lost its permission.
+    /// The permission was already checked when the read was requested. But the read runs later, on another thread. Its
+    /// result can contain data that was written after the session lost its permission.
     package func permitted<Value>(
         _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -212,15 +212,19 @@ package final class Authorizer {
         return denial ?? context.access.refusalOfMissing(name, action, for: principal)
     }
 
-    /// Predicts the definition of a topic that does not exist yet, so that a subscriber can be checked against its
-    /// future permission mask. Returns nil if no prediction is possible. Only the subscriber's roles are checked then.
+    /// Predicts the definition of a topic that does not exist yet. The caller checks a subscriber against the predicted
+    /// permission mask.
+    ///
+    /// Returns nil if no prediction is possible. In that case, the caller checks only the subscriber's roles.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
     }
 
-    /// Returns a substitute definition for checking permissions on a topic that does not exist. A dead-letter topic
-    /// uses the definition of its source topic. A topic that is reserved for an application (``TopicReservation``) uses
-    /// the definition that the application would give it. The result is nil if there is no such definition.
+    /// Returns the definition to use for checking permissions on a topic that does not exist; nil if there is none.
+    ///
+    /// - For a dead-letter topic, this is the definition of the topic that the dead letters come from.
+    /// - For a topic that is reserved for an application (``TopicReservation``), this is the definition with which the
+    ///   application would create the topic.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
         guard let source = name.deadLetterSource else { return context.access.expectedChannel(name, for: principal) }
         return context.topics[source]?.definition ?? context.access.expectedChannel(source, for: principal)
@@ -233,8 +237,10 @@ package final class Authorizer {
         return visibility(of: item, message, sessionIndex, &reportReaders)
     }
 
-    /// Decides whether a session may see a message that is being sent to many sessions. Pass the same `reportReaders`
-    /// for all of them, so that a schedule's report is parsed only once.
+    /// Decides whether a session may see a message that is being sent to many sessions.
+    ///
+    /// If the message is a report about a schedule, `reportReaders` caches who may read it. Pass the same variable for
+    /// every session, so that the report is parsed only once.
     func visibility(
         of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex,
         _ reportReaders: inout ScheduleReport.Readers?
@@ -272,20 +278,21 @@ package final class Authorizer {
         }
     }
 
-    /// Parses a report about a schedule, and looks up its topics.
+    /// Determines who may read a report about a schedule. Parses the report, and looks up the topics that it mentions.
     private func readers(ofReport message: Message, publishedAt time: HybridTime) -> ScheduleReport.Readers {
         guard let audience = ScheduleReport.audience(of: message.payload) else {
             return ScheduleReport.Readers(audience: nil, streams: nil)
         }
         let current = audience.topics.compactMap { context.topics[$0] }
         let definitions = current.map { context.topics.readDefinition(of: $0) }
-        // Check that the topics were not deleted and created again since the report. The old topics may have been
-        // private, even if the new ones are not.
+        // A topic may have been deleted and created again since this report was published. Then the current permissions
+        // prove nothing: the old topic may have been private.
         let areSameTopics =
             current.count == audience.topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
-        // A report could reveal details of the messages that the schedule has read. That is safe only if no message is
-        // hidden from the topic's readers, which rules out tables and `$schedules`.
+        // A report could reveal details of the messages that the schedule has read. So a topic's readers may see the
+        // report only if they may see all of the topic's messages. Tables and `$schedules` can hide messages from
+        // readers.
         let hideNothing = zip(audience.topics, definitions).allSatisfy {
             $1.kind == .stream && $0.text != ScheduleReport.topic
         }
@@ -295,7 +302,8 @@ package final class Authorizer {
     /// Returns the delete event that a client receives when it loses read access to a row.
     static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
         let record = item.record
-        // Omit the session id, because it would reveal who wrote the hidden version of the row.
+        // Omit the session id. The client may not read the row's new version, so it must not learn who wrote that
+        // version.
         let source = message.source == Message.databaseSource ? message.source : ""
         let end = Message(
             topic: message.topic, generation: message.generation, offset: message.offset,
@@ -314,8 +322,8 @@ package final class Authorizer {
         return page
     }
 
-    /// Returns a topic's description as the session may see it. If the topic can have hidden messages, its message
-    /// count and size are reported as 0. Admins and users who may monitor the node see the real values.
+    /// Returns a topic's description as the session may see it. If some users may not read all of the topic's messages,
+    /// the description shows 0 messages and 0 bytes. Admins and users who may monitor the node see the real values.
     func readable(_ description: TopicDescription, _ sessionIndex: SessionIndex) -> TopicDescription {
         guard description.statistics.isRestricted || description.definition.name.text == ScheduleReport.topic,
             context.access.monitoringRefusal(for: context.sessions[sessionIndex].principal) != nil,

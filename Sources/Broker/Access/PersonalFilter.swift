@@ -22,8 +22,8 @@ package struct PersonalFilter: Equatable, Sendable {
     /// The filter as written in the configuration.
     package var text: String { levels.joined(separator: "/") }
 
-    /// Whether the filter matches a topic for this user. The user's name must equal exactly one level of the topic's
-    /// name. It is never treated as a pattern, so a user named `ann/#` gains no extra access.
+    /// Whether the filter matches a topic for this user. `{sub}` matches a single level that equals the user's name.
+    /// The user's name is never treated as a pattern, so a user named `ann/#` gains no extra access.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {
         guard !principal.isAnonymous, !principal.user.isEmpty, isForSystem || !name.isSystem else { return false }
         let given = name.text.topicLevels

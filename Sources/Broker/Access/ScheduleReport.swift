@@ -1,19 +1,19 @@
 import JSON
 import Model
 
-/// The message that the cluster publishes after each run of a schedule.
+/// The report that the cluster publishes after each run of a schedule.
 ///
-/// The message lists the topics that the schedule reads or publishes to. The schedule's creator can see the message as
-/// long as the creator still has the rights that the schedule ran with. Other users need the right to read all messages
-/// of every listed topic, and all of these topics must be streams.
+/// The report lists the topics that the schedule reads or publishes to. A schedule runs with the rights that its
+/// creator originally had. The creator can see the report only while they still have those rights. Another user can see
+/// it if every listed topic is a stream, and the user may read all messages in these streams.
 package enum ScheduleReport {
-    /// The facts that decide who may read one report. They are the same for all subscribers.
+    /// The information needed to decide who may read a report. It is the same for all subscribers.
     struct Readers {
         /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
         /// report.
         let audience: (owner: String?, topics: [TopicName])?
-        /// The definitions of the schedule's topics. A user who may read all of them may read the report. If this is
-        /// nil, only admins and the schedule's owner may read it.
+        /// The definitions of the schedule's topics. The report is visible to any user who may read all of these
+        /// topics. If this is nil, the report is visible only to admins and the schedule's owner.
         let streams: [TopicDefinition]?
     }
 
@@ -31,8 +31,10 @@ package enum ScheduleReport {
     /// The internal header that lists the generation of each topic in the report. Clients never see it.
     private static let generationsHeader = ":generations"
 
-    /// Returns the generation of each topic that a schedule uses. The value is 0 for an invalid name, a missing topic,
-    /// or a topic that another user has created under that name since the schedule was set up.
+    /// Returns the generation of each topic that a schedule uses.
+    ///
+    /// The value is 0 if the name is invalid or the topic does not exist. It is also 0 if another user has taken over
+    /// the name: the topic was deleted, and that user created it again after the schedule was set up.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -50,15 +52,17 @@ package enum ScheduleReport {
         return MessageHeader(name: generationsHeader, value: writer.bytes)
     }
 
-    /// Whether a report is about exactly these topics, rather than earlier or later topics with the same names.
+    /// Whether a report is about exactly these topics. A topic that was deleted and created again counts as a different
+    /// topic.
     static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
-        // Reports from older nodes have no header with topic generations. For those, just check that every topic is
-        // older than the report.
+        // Older nodes do not put this header in their reports. Without it, just check that every topic was created
+        // before the report.
         guard let listed = report.header(generationsHeader) else { return topics.allSatisfy { $0.created < time } }
         return listed.elementsEqual(header(generations: topics.map(\.generation)).value)
     }
 
-    /// Returns the headers that record which roles and groups a scheduled query runs with; empty for other actions.
+    /// If `action` is a query, returns a header that lists the creator's roles and groups. The query runs with these
+    /// rights. For other actions, returns no headers.
     package static func headers(for action: Schedule.Action, of creator: Principal) -> [MessageHeader] {
         guard case .query = action else { return [] }
         var writer = ByteWriter()
@@ -68,8 +72,9 @@ package enum ScheduleReport {
 
     /// Whether a schedule's creator still has the rights that the schedule ran with.
     ///
-    /// A schedule keeps its creator's original roles and groups, even if the creator loses them. Without this check, a
-    /// query's report could reveal data that the creator may no longer read, such as a row count.
+    /// A schedule runs with the roles and groups that its creator had when creating it. The creator may have lost some
+    /// of them since. The report of a scheduled query could then reveal something that the creator may no longer read,
+    /// such as a row count.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

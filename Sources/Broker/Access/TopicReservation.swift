@@ -6,7 +6,7 @@ import Model
 package struct TopicReservation: Equatable, Sendable {
     /// The owner of the reserved topics. This name is also used as each topic's only group.
     let owner: String
-    /// The permission mask of the topics that the application itself creates.
+    /// The permissions that a topic gets when the Pusher or Centrifugo application creates it.
     let channelPermission: PermissionMask
     private let prefix: String
     private let includesDeeperLevels: Bool
@@ -27,8 +27,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// Returns the default permission mask for a reserved topic that is created by a user, not by the application. The
-    /// mask includes group rights, because the application accesses the topic as a group member.
+    /// Returns the default permission mask for a reserved topic when a user creates it. The mask includes group rights,
+    /// because the application accesses the topic as a group member.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

@@ -98,8 +98,8 @@ package final class CatchUp {
 
     /// Delivers one message to a subscriber that is catching up.
     ///
-    /// - Parameter jump: the reason to report if offsets are missing before this message. Pass nil to skip missing
-    ///   offsets silently.
+    /// - Parameter jump: if offsets are missing before this message, the subscriber is told of a gap with this reason.
+    ///   Pass nil to skip missing offsets silently.
     private func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
@@ -128,7 +128,8 @@ package final class CatchUp {
         feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
     }
 
-    /// Tells a subscriber that a range of messages is missing. Offsets up to the subscriber's cursor are left out.
+    /// Tells a subscriber that a range of messages is missing. Reports only the part of the range that lies after the
+    /// subscriber's cursor.
     private func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let seen = feeds.reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
             let name = context.topics[ifKnown: topic]?.name
@@ -144,8 +145,8 @@ package final class CatchUp {
         feeds.edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
     }
 
-    /// Starts a session's catch-up at the cursor of `page`. If messages are missing at that position, first reports
-    /// them as gaps.
+    /// Makes a session continue to read a topic from the cursor of `page`. If messages are missing at the start of the
+    /// page, first tells the subscriber about these gaps.
     func continueReading(from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Report only the gaps at the start of the page. Later gaps are reported as the subscriber reaches them.
         for gap in page.gaps where gap.from - 1 <= feeds.reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {

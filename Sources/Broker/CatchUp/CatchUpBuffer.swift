@@ -7,7 +7,7 @@ import Model
 /// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
-    /// The buffer is complete after this local sequence number: it holds all later messages of the topic.
+    /// The buffer holds every message of the topic whose local sequence number is greater than this.
     private var floor: UInt64 = 0
     private var messages = Deque<Sequenced>()
     private var bytes = 0

@@ -73,7 +73,7 @@ final class HistoryHandler {
         }
     }
 
-    /// Replies with the messages of a page that the session may read.
+    /// Replies with a page of history. Leaves out the messages that the session may not read.
     func pageRead(
         _ result: Result<TopicPage, Refusal>, of name: TopicName, generation: UInt32, rowsOnly: Bool,
         _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn

@@ -25,7 +25,7 @@ package final class ReadScheduler {
         { guard starter?.start(job, sessionIndex, &turn) == true else { return } }
     }
 
-    /// Resumes a session's list-topics requests, which were paused so that other sessions could run.
+    /// Resumes a session's requests to list topics. They were paused to give other sessions a turn.
     func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection) else { return }
         context.sessions[sessionIndex].reads.resetCheckedNames()
@@ -68,8 +68,9 @@ package final class ReadScheduler {
         return id
     }
 
-    /// Queues a read for a request. At most ``ShardSettings/ReadSettings/perConnection`` reads run at once per
-    /// connection. This bounds the memory used for replies if a client sends many requests or reads slowly.
+    /// Queues a log read whose result will answer a request. Each connection runs at most
+    /// ``ShardSettings/ReadSettings/perConnection`` log reads at once. So replies cannot use much memory, even if a
+    /// client sends many requests or is slow to receive the replies.
     func answer(
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn

@@ -14,7 +14,7 @@ package struct SessionReads<Job> {
 
     package init() {}
 
-    /// - Parameter bytes: the size of the client's data that the job holds.
+    /// - Parameter bytes: how many bytes of the client's request stay in memory while the job waits.
     package mutating func enqueue(_ job: Job, bytes: Int = 0) {
         waiting.append((job: job, bytes: bytes))
         byteCount += bytes

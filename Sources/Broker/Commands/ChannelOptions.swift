@@ -16,7 +16,7 @@ package struct ChannelOptions: Sendable {
 
     /// What a subscription does if its topic does not exist.
     package enum MissingTopic: Sendable {
-        /// The subscription is refused, unless the configuration says to create such topics on first use
+        /// Refuse the subscription. The exception is a topic that the configuration says to create on first use
         /// (``TopicRule``).
         case refuse
         /// The topic is created if the session may create it.
@@ -36,7 +36,7 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
-    /// The retention to use instead of an unlimited node default. Ignored if ``retention`` is set.
+    /// The retention of the new topic if ``retention`` is nil and the node's default would keep messages forever.
     package var fallbackRetention: Retention?
     /// The permission mask of the new topic; nil for the node's default.
     package var permission: PermissionMask?
@@ -58,8 +58,8 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// Options for a topic's cluster-wide subscriber count: whether a subscription is counted, and which updates it
-/// receives.
+/// Options that concern the number of a topic's subscribers in the cluster. They say whether a subscription is included
+/// in that number, and what the subscriber is told when the number changes.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 

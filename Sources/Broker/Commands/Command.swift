@@ -21,8 +21,8 @@ package enum Command: Sendable {
     case census
     /// Reads one row of a table.
     case row(TopicName, key: String)
-    /// Reads a page of the retained messages that the session may read. To continue, pass the previous page's
-    /// ``RetainedPage/next`` as `after`.
+    /// Returns one page of retained messages, limited to those that the session may read. To get the next page, pass
+    /// this page's ``RetainedPage/next`` as `after`.
     indirect case retained(TopicFilter, after: TopicName?)
     /// Runs a query. The result arrives in one or more chunks, each as ``Reply/rows(_:)``.
     indirect case query(Query)
@@ -34,8 +34,8 @@ package enum Command: Sendable {
     /// Replaces the session's principal with one that the protocol handler has already verified. No token is checked.
     /// Takes effect before the next request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Watches topics, to learn when each one gains its first subscriber or loses its last. The list replaces the
-    /// previous one. Only subscriptions with the option ``OccupancyOptions/counted`` are counted.
+    /// Asks to be told when a topic gains its first subscriber or loses its last. The list of topics replaces any
+    /// previous list. Only subscriptions with the option ``OccupancyOptions/counted`` are counted.
     ///
     /// The session first gets each topic's subscriber count as ``Notice/presenceCount(_:_:)``, and then ``Reply/pong``.
     /// After that, it gets a notice whenever a count changes from 0 or to 0.
@@ -70,8 +70,8 @@ package enum Command: Sendable {
     case ping
     /// Closes the connection with a WebSocket close code, because the client is done or has violated the protocol.
     case close(code: UInt16, reason: String)
-    /// A placeholder for an invalid request. It waits in the queue like any other command before the error is sent, so
-    /// that replies stay in the order of the requests.
+    /// A placeholder for an invalid request. It waits in the queue like any other command. When its turn comes, the
+    /// client gets the error. This keeps the replies in the order of the requests.
     case refuse(Refusal)
 
     /// A subscription to one or more topics. Each filter gets its own reply.
@@ -138,7 +138,8 @@ package enum Command: Sendable {
         case start(ReadStart)
         /// Each topic starts at its cursor. A topic without a cursor starts at its oldest message.
         case cursors([TopicName: Cursor])
-        /// Each topic starts at its cursor. Topics without a cursor start at the time `othersAfter`, inclusive.
+        /// Reads each topic from its cursor. If a topic has no cursor, reads the messages published at or after
+        /// `othersAfter`.
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
@@ -183,8 +184,8 @@ package enum Command: Sendable {
         /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
         /// name. Clients cannot.
         package var publisher: String?
-        /// The creation time of the schedule that publishes this message, if any. The message is refused if the topic
-        /// was deleted after that time and created again with a different owner.
+        /// If a schedule publishes this message, the time when the schedule was created. If the topic has since been
+        /// deleted and recreated with a different owner, the message is refused.
         package var scheduledAt: HybridTime?
 
         package init(
@@ -249,8 +250,8 @@ package enum Command: Sendable {
         /// Whether to keep reporting what happens to new messages. If false, the reply only describes the topic's
         /// subscribers.
         package var follows: Bool
-        /// The roles and groups of the traced user, if known. They let the trace check the user's read permission while
-        /// the user is offline.
+        /// The roles and groups of the traced user, if known. While that user is offline, the trace uses them to check
+        /// what the user may read.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {
@@ -270,8 +271,8 @@ package enum Command: Sendable {
         /// The topic's owner. Defaults to the configured owner, or else to the creator. Only an admin may name another
         /// user.
         package var owner: String?
-        /// If true, an existing topic is replaced with an empty one that has the same properties. The topic must exist,
-        /// and the user needs permission to delete it.
+        /// If true, the command replaces the topic with an empty one that has the same properties. The topic must
+        /// already exist, and the user needs permission to delete it.
         package var replacesTopic = false
 
         package init(

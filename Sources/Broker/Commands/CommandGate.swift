@@ -14,8 +14,8 @@ final class CommandGate {
         self.deliverer = deliverer
     }
 
-    /// Processes the pending log records that a request depends on, up to the work limit of one event loop iteration.
-    /// Returns false if the request cannot run yet.
+    /// Prepares to run a request. If the request depends on log records that this event loop has not processed yet,
+    /// processes some or all of them. Returns false if the request cannot run yet.
     func prepare(_ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn)
         -> Bool
     {
@@ -41,11 +41,11 @@ final class CommandGate {
         return command.namedTopics.contains(where: context.isOutdated)
     }
 
-    /// Creates any missing topics that the command would create on first use. Returns false if a new topic is not yet
-    /// visible on this event loop. In that case, call this again later.
+    /// Creates the missing topics that the command needs, if they may be created on first use. Returns false if a new
+    /// topic is not yet visible on this event loop. In that case, call this method again later.
     ///
-    /// This happens before the command runs, because a running command cannot pause. To see its new topic, it would
-    /// have to block the loop and process all pending records.
+    /// The topics are created in advance, because a running command cannot pause. A command that created its own topic
+    /// would have to block the loop and process all pending records before it could use the topic.
     private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         if let message = command.message {
             guard context.topics.index(of: message.topic) == nil, validator.checkFormat(of: message) == nil else {

@@ -1,10 +1,10 @@
 import Model
 
-/// Which log records a shard must process before it runs a command. Records that arrive after the command are ignored,
-/// because a steady flow of them could keep it waiting forever.
+/// Which log records a shard must process before it runs a command. The command waits only for records that arrived
+/// before it. Otherwise, a steady flow of new records could delay the command forever.
 ///
-/// In addition, a command always waits for pending changes to its own topics (``Command/namedTopics``), no matter when
-/// those changes arrived.
+/// There is one exception. A command always waits for pending changes to the topics that it names
+/// (``Command/namedTopics``), even if those changes arrived later.
 enum Prerequisite {
     case nothing
     /// All records that create, change or delete a topic.
@@ -43,7 +43,8 @@ extension Command {
         }
     }
 
-    /// The message that the command publishes, or stores as a consumer's will.
+    /// The message that the command publishes. If the command opens a consumer, this is the consumer's *will*: the
+    /// message to publish if the client disconnects unexpectedly.
     var message: Publish? {
         switch self {
         case .publish(let publish): publish
@@ -54,7 +55,7 @@ extension Command {
 }
 
 extension Request {
-    /// Whether the request may run while the same session's earlier writes are still waiting to be delivered.
+    /// Whether the request may run before the session's earlier writes have been delivered.
     var mayOvertakeOwnWrites: Bool {
         switch command {
         case .ping: !reference.wantsReply

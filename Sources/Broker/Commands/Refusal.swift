@@ -51,8 +51,8 @@ package enum Refusal: Error, Equatable, Sendable {
     /// A topic or the whole cluster has too many queue groups that use acknowledgements. The first value is the topic,
     /// or nil for the cluster. `all` is the number of these groups, and `own` is how many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
-    /// The user is in too many consumer groups. If `isPerTopic` is true, only groups with overlapping topic filters
-    /// were counted, such as `a/b` and `a/#`.
+    /// The user is in too many consumer groups. `isPerTopic` is true if too many of the groups read the same topics, as
+    /// the filters `a/b` and `a/#` do. It is false if the total is too high.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)

@@ -9,22 +9,23 @@ package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has assigned the consumer to this connection. While that assignment is being
-        /// replicated, the consumer looks for topics with unread messages.
+        /// The consumer directory has assigned the consumer to this connection, and is still replicating that decision.
+        /// Meanwhile, the consumer looks for topics with unread messages.
         case resuming(OpenedConsumer)
         case open
     }
 
     let address: ConsumerAddress
-    /// Identifies the consumer. It can change only while the consumer is being opened (`claiming`), if the consumer
-    /// directory redirects the client to a different consumer.
+    /// Identifies the consumer. While the consumer is being opened (`claiming`), the consumer directory may redirect
+    /// the client to a different consumer. The key changes only then.
     var key: ConsumerKey
     /// The client's connection and its `open` request; nil for a *dispatcher*. A dispatcher is an internal consumer
     /// that reads messages for a ``ConsumerGroup`` and assigns them to the group's members.
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
-    /// Whether the client has withdrawn its will, so that the will is not published however the consumer is closed.
+    /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
+    /// consumer is closed.
     var isWillDiscarded = false
     var subscriptions = ConsumerSubscriptions()
     var reader: ConsumerReader
@@ -36,8 +37,8 @@ package final class Consumer {
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
-    /// The client's identity and rights, as last reported to the consumer directory; nil if this consumer dispatches
-    /// for a group and so has no client.
+    /// The client's identity and rights, as last reported to the consumer directory. Nil for the consumer that hands
+    /// out a group's messages, because it has no client.
     var reportedPrincipal: Principal?
 
     package init(
@@ -94,7 +95,7 @@ package final class Consumer {
     /// consumers never pause.
     func mustPause(_ turn: Turn) -> Bool { turn.groupBudget <= 0 && key.isGroup }
 
-    /// Counts work towards ``Turn/groupBudget`` if this is a group's dispatcher.
+    /// If this consumer is a group's dispatcher, subtracts `steps` from ``Turn/groupBudget``.
     func count(steps: Int = 1, _ turn: inout Turn) {
         if key.isGroup { turn.groupBudget -= steps }
     }
@@ -124,13 +125,13 @@ package final class Consumer {
 enum ConsumerDeadline: Hashable, CaseIterable {
     case save
     case steps
-    /// Sending or reading was paused, and can continue.
+    /// The consumer tries again to send or read, after a pause.
     case retry
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// Time for a group to retry the topics that it postponed because all members were busy. This is a fallback.
-    /// Normally the group notices when a member has room again, but it cannot watch every member if their permissions
-    /// differ widely.
+    /// A group retries the topics that it postponed because all members were busy. Normally, the group notices at once
+    /// when a member has room again. But if the members have many different permissions, the group cannot track them
+    /// all, and relies on this timer.
     case poll
 }

@@ -84,8 +84,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// The delivery gets a number, which is replicated before the message is sent. Any node that resends the message
-    /// uses the same number, so the client can recognize the duplicate.
+    /// The node gives the delivery a number, and stores that number on other nodes before it sends the message. So if
+    /// another node resends the message, it uses the same number, and the client can recognize the duplicate.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -191,7 +191,8 @@ package struct ConsumerDelivery: Sendable {
     /// The subscriptions that match the message. A client gets one delivery for all its matching ordinary
     /// subscriptions, and a separate delivery for each matching group subscription.
     package let subscriptions: [ConsumerSubscription]
-    /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
+    /// The tag that was passed to ``ConsumerCommand/enqueue(_:_:tag:)``. Empty if the message did not come from that
+    /// command.
     package let tag: [UInt8]
 
     package init(

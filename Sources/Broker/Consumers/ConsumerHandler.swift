@@ -170,7 +170,7 @@ final class ConsumerHandler {
     private func deliverDirectoryWrites(_ turn: inout Turn) {
         guard let writes = directory?.drainWrites(&turn) else { return }
         for (holder, sequence) in writes {
-            // No client waits for this write, so the connection and the reference are placeholders.
+            // No client waits for this write, so pass a dummy `ConnectionID` and `RequestReference`.
             acknowledger.awaitDurability(
                 .replicated, sequence, .consumerRecord(holder), ConnectionID(index: .max, generation: 0),
                 RequestReference(id: nil, method: ""), &turn)
@@ -205,7 +205,7 @@ final class ConsumerHandler {
         }
     }
 
-    /// Updates a consumer group after one of its members has joined, left or changed on any node.
+    /// Updates a consumer group when a member joins, leaves or changes. The member can be connected to any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = consumers.groups.apply(event, &turn) else { return }
         directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
@@ -229,7 +229,7 @@ final class ConsumerHandler {
         if memoryLimiter.staysSuspended(key) {
             return turn.schedule(.consumerGroup(key), at: turn.now.monotonic + context.settings.groups.retryDelay)
         }
-        // A group does not expire. The directory ends it when no consumer is subscribed to it.
+        // A group does not expire. Instead, ``ConsumerDirectory`` ends the group when it has no members left.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: consumerLifecycle.newConsumerAddress(&turn), options: options, client: nil)
         let admin = consumers.groups[key]?.principal(where: context.access.isAdmin)
@@ -246,7 +246,8 @@ final class ConsumerHandler {
         }
     }
 
-    /// Closes a group's dispatcher if its cursors need more memory than any user in the group has left in their quota.
+    /// Closes a group's dispatcher if its read positions use too much memory. That memory is charged to one of the
+    /// group's users. The dispatcher closes only if none of these users has any quota left.
     private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         memoryLimiter.assignMemory(of: dispatcher)
         guard memoryLimiter.exceedsPositions(dispatcher) else {

@@ -165,8 +165,8 @@ final class ConsumerLifecycle {
         }
     }
 
-    /// Updates a session's consumer after the session's permissions have changed. If the session now has a different
-    /// user, it loses the consumer.
+    /// Updates a session's consumer after the session's permissions have changed. If the user has changed too, the
+    /// session loses the consumer.
     func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let consumer = consumers[context.sessions[sessionIndex].connection],
             case .exclusive(let user, _) = consumer.key
@@ -226,8 +226,8 @@ final class ConsumerLifecycle {
         consumerSender.serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions while it is being opened. Called once the consumer's assignment to its new
-    /// connection has been replicated.
+    /// Restores the subscriptions of a consumer that is being opened. Before this call, the record that assigns the
+    /// consumer to its new connection has been replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
@@ -263,7 +263,7 @@ final class ConsumerLifecycle {
         id.group == nil ? consumers.shapes.refusal(of: id.filter, for: consumer.key) : nil
     }
 
-    /// Adds or replaces a subscription, and queues the steps that start it. Returns whether it is new.
+    /// Adds or replaces a subscription, and queues the steps that start it. Returns true if the subscription is new.
     @discardableResult private func start(
         _ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn
     ) -> Bool {
@@ -348,8 +348,8 @@ final class ConsumerLifecycle {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts a closing consumer's pending subscriptions, up to the work limit of one event loop iteration. This is for
-    /// clients that subscribe and then disconnect without waiting for the reply.
+    /// Starts the subscriptions that are still pending when a consumer closes. This happens when a client subscribes
+    /// and then disconnects without waiting for the reply. Stops at the work limit for one iteration of the event loop.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = context.settings.topics.namesPerTurn
         for step in consumer.steps where budget > 0 {
@@ -367,8 +367,8 @@ final class ConsumerLifecycle {
         }
         consumer.stage = .open
         reportRights(of: consumer, &turn)
-        // Some restored deliveries are stored as "not yet sent" and are about to be sent. Schedule a save to update
-        // their stored state.
+        // The queued deliveries are about to be sent, but the saved state of the consumer lists them as "not yet sent".
+        // So arrange to save the consumer again.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { saver.run(.reply(.opened(opened), client.request), consumer, &turn) }
         consumerSender.serve(consumer, &turn)

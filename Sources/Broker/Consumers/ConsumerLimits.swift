@@ -9,13 +9,12 @@ enum ConsumerLimits {
     static let willBytes = 128 << 10
     /// The maximum total size of the filters and options of a stored consumer.
     static let subscriptionBytes = 128 << 10
-    /// The maximum number of topics that the subscriptions of a stored consumer can match. Empty topics do not count
-    /// towards this limit.
+    /// The maximum number of topics that a stored consumer can follow. Empty topics do not count.
     static let topics = 20_000
-    /// Filters with up to this many levels are exempt from ``deepShapesPerUser``.
+    /// Filters with up to this many levels do not count towards ``deepShapesPerUser``.
     ///
-    /// Each distinct arrangement of wildcards makes matching slower (`a/+/c` and `x/+/z` share one arrangement). Short
-    /// filters need no limit, because they have fewer than 200 possible arrangements.
+    /// A filter's *shape* is the placement of its wildcards: `a/+/c` and `x/+/z` have the same shape. Each additional
+    /// shape makes matching slower. Short filters need no limit, because they have fewer than 200 possible shapes.
     static let shallowLevels = 6
     /// The maximum number of different wildcard patterns (*shapes*) among one user's filters on one event loop. Only
     /// filters with more than ``shallowLevels`` levels count.
@@ -26,8 +25,8 @@ enum ConsumerLimits {
     /// The maximum number of one user's groups that can match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
-    /// The maximum size of the data that a group member announces to the cluster. It includes the member's roles and
-    /// its token's `topics` claim.
+    /// The maximum size of the data that a group member announces to the cluster. The data includes the user's roles,
+    /// and the `topics` claim from the user's token.
     static let announcementBytes = 16 << 10
     /// The maximum number of ``ConsumerStep``s that a consumer can queue for its subscribe and unsubscribe requests.
     static let steps = 50_000
@@ -35,16 +34,17 @@ enum ConsumerLimits {
     /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// A client with fewer rights than its predecessor can resume a consumer only if the consumer has at most this many
-    /// subscriptions. The limit exists because the node must check each subscription against the new rights.
+    /// A client may resume a consumer that was opened with wider rights than the client has. The node must then check
+    /// each subscription against the client's rights. To limit that work, this is allowed only for consumers with at
+    /// most this many subscriptions.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
-    /// How many messages a group reloads from the log at once, after it has unloaded them to save memory. The number is
-    /// small, because the group may have to unload most of them again.
+    /// A group can drop messages from memory, and read them from the log again later. This is how many it reads again
+    /// at a time. The number is small, because the group may have to drop most of them once more.
     static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
@@ -61,7 +61,7 @@ enum ConsumerLimits {
     /// How long a consumer that has moved to this node waits for messages that have not been replicated here yet. After
     /// this time, the missing messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
-    /// How often a resumed consumer checks for the missing messages during ``replicationWait``.
+    /// During ``replicationWait``, how often a consumer checks whether the messages have arrived.
     static let replicationPoll: Duration = .milliseconds(50)
     /// How long a new group member waits for the group to start. If the group has not started by then, the subscription
     /// is refused.

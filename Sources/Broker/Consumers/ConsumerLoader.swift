@@ -14,8 +14,8 @@ final class ConsumerLoader {
         self.saver = saver
     }
 
-    /// Whether the consumer may read a topic. A consumer that dispatches for a group may read it if at least one group
-    /// member may consume it.
+    /// Whether the consumer may read a topic. A group's dispatcher may read the topic if at least one member of the
+    /// group has permission to consume from it.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
         if let sessionIndex = context.session(of: consumer) {
             return authorizer.readRefusal(sessionIndex, topic) == nil
@@ -51,8 +51,9 @@ final class ConsumerLoader {
 
     // MARK: The log
 
-    /// Picks the next topic in which a consumer is behind, and continues to read that topic's backlog. Returns whether
-    /// the caller can move on to another topic at once.
+    /// Reads more of a consumer's backlog, from the next topic in which the consumer is behind.
+    ///
+    /// - Returns: true if the caller can call this method again at once; false if the consumer must wait.
     func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
             consumer.window.room >= ConsumerLimits.readAhead / 2
@@ -70,8 +71,8 @@ final class ConsumerLoader {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
-        // Wait until this node has all messages that the consumer already read on other nodes. Without them, this node
-        // could not detect that a publisher has sent one of those messages again.
+        // The consumer may have read messages on another node that have not reached this node yet. Wait for them. If a
+        // publisher sends one of them again, this node needs the original to recognize the duplicate.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
@@ -158,8 +159,8 @@ final class ConsumerLoader {
         consumer.notify(.gap(topic, gap), &turn)
     }
 
-    /// Whether a topic's messages would block the group's queue: some members have room for messages, but none of them
-    /// may consume this topic.
+    /// Whether this topic's messages would block the group's queue. This is the case if some members are ready for more
+    /// messages, but none of those members has permission to consume the topic.
     func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
         dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
             && !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic))

@@ -24,15 +24,16 @@ package enum DirectoryMessage: Sendable {
     /// Reports that the consumer's client has logged in again and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
-    /// Answers `open` if the client must use a different consumer, usually because it lacks the rights for the one that
-    /// it asked for (see ``ConsumerRights/separateKey(for:)``).
+    /// Answers `open` if the client must use a different consumer. Usually, the reason is that the client lacks the
+    /// rights for the requested consumer (see ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
-    /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
-    /// record is replicated.
+    /// Answers `open`. The directory then writes a record that says which connection holds the consumer. Once that
+    /// record is replicated, the directory sends `saved`.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
     /// Reports the result of `open` or `save`. A nil refusal means success: the consumer's record is replicated.
     case saved(ConsumerID, Refusal?)
-    /// Tells a consumer not to save again before this time. Sent before `saved`.
+    /// Tells a consumer not to save again until the given time. The directory sends this message first, and `saved`
+    /// afterwards.
     case throttled(ConsumerID, until: MonotonicTime)
     /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)
@@ -57,16 +58,15 @@ package enum DirectoryMessage: Sendable {
     }
 }
 
-/// A message about consumers that can travel between nodes.
+/// A message that concerns consumers. Nodes can send such messages to each other.
 package enum ConsumerMessage: Sendable {
     /// Asks a node's directory for its record of a consumer.
     case inquiry(ConsumerKey, Inquiry, to: Origin)
-    /// Answers `inquiry`. If `isTaken` is true, the asking node must leave the consumer alone: it may neither open it
-    /// nor clean it up.
+    /// Answers `inquiry`. If `isTaken` is true, the node that asked must not open or clean up the consumer.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
     /// Answers `inquiry`: a connection holds the consumer, and the asking client lacks the rights to take it over.
     case denied(ConsumerKey, number: UInt64)
-    /// Tells a new member that its group has started.
+    /// Tells a consumer that it has joined the group, and that the group is running.
     case admitted(ConsumerID, group: ConsumerKey)
     /// Gives a message to a group member.
     case assigned(ConsumerID, group: ConsumerKey, Assignment, Record, isRedelivery: Bool)
@@ -76,11 +76,11 @@ package enum ConsumerMessage: Sendable {
     package struct Inquiry: Sendable {
         let origin: Origin
         let number: UInt64
-        /// When the asking node began to open the consumer; nil if it is not opening the consumer. If two nodes open a
-        /// consumer concurrently for clients with equal rights, the later attempt wins.
+        /// When the sender of this inquiry began to open the consumer; nil if the sender is not opening it. Two nodes
+        /// may try to open the same consumer at once. If their clients have equal rights, the later attempt wins.
         let opensAt: WallTime?
-        /// The rights of the client that opens the consumer, if any. Always nil while the cluster contains a node that
-        /// is too old to decode rights.
+        /// The rights of the client that is opening the consumer; nil if no client is opening it. Also nil while the
+        /// cluster contains a node that is too old to decode rights.
         var rights: ConsumerRights?
     }
 
@@ -102,7 +102,7 @@ package enum ConsumerMessage: Sendable {
 }
 
 extension Turn {
-    /// Sends a message to a consumer of this node.
+    /// Sends a message from the directory to the event loop that runs the consumer.
     mutating func send(_ message: DirectoryMessage, to address: ConsumerAddress) {
         emit(.peerMessage(.directory(message), to: address.origin.node, loop: address.loop))
     }

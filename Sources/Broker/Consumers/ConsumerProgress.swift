@@ -5,7 +5,7 @@ import Model
 struct ConsumerProgress {
     var subscriptions: [ConsumerSubscription] = []
     var state: [UInt8] = []
-    /// The ids of the latest sessions that held the consumer.
+    /// The ids of the sessions that have used this consumer most recently.
     var sessions: [String] = []
     var lastNumber: UInt16 = 0
     /// The messages that the consumer has read from its topics and that the client has not acknowledged yet, in order.
@@ -23,8 +23,8 @@ struct ConsumerProgress {
 
     /// Encodes the progress for the consumer's record.
     ///
-    /// - Parameter isFinal: whether the consumer has stopped sending. A running consumer can still send a delivery
-    ///   after the record is written, so all of its deliveries are stored as "possibly sent".
+    /// - Parameter isFinal: whether the consumer has stopped sending. If false, every pending delivery is stored as
+    ///   "possibly sent", because the consumer may send it after the record is written.
     func encoded(isFinal: Bool) -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256 + state.count + 12 * deliveries.count)
         var partitions = PartitionNumbers()

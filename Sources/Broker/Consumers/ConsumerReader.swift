@@ -30,7 +30,7 @@ package struct ConsumerReader {
     private var backlogs: [TopicName: Backlog] = [:]
     /// The topics to read, in order.
     private var turns = ArrivalList<TopicName>()
-    /// Topics that a group has paused reading, because none of its members can take their messages right now.
+    /// The topics that a group is not reading at the moment, because no member can accept messages from them.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
     /// After a consumer moves to this node, some of its messages may not have been replicated here yet. The consumer
@@ -67,8 +67,8 @@ package struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Stops taking a topic's messages as they arrive, and queues the topic to be read from the log. Reading starts at
-    /// `item`, which is the topic's latest message.
+    /// Switches a topic from live delivery to reading from the log. The read is queued. It starts at `item`, which is
+    /// the topic's latest message.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)

@@ -6,19 +6,18 @@ package struct ConsumerSaves {
     /// An action to run once a save has been replicated.
     package enum Action {
         case reply(ConsumerReply, RequestReference)
-        /// Allows the exactly-once deliveries up to this serial number to be sent.
+        /// Lets the consumer send its exactly-once deliveries, up to this serial number.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
-        /// Tells a group's members that the group has started. This action waits for the save because the save contains
-        /// the group's starting position.
+        /// Tells a group's members that the group has started. The group's starting position must be saved first.
         case admitMembers
     }
 
     /// The delay before a save that is not urgent. It is 1 s, plus 1 s for each full 64 KiB of the record.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// The minimum time between two saves, for each full 64 KiB of the record. Without this limit, a stream of tiny
-    /// requests could make every node store a large record again and again.
+    /// After a save starts, the next save must wait 25 ms for every full 64 KiB that was saved. Without this wait, a
+    /// stream of tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool
@@ -61,7 +60,7 @@ package struct ConsumerSaves {
         (earliest, dueAt) = (max(earliest, time), max(dueAt, time))
     }
 
-    /// Notes that the current save has been replicated. Returns the actions that were waiting for it.
+    /// Notes that the consumer's saved state has been replicated. Returns the actions that were waiting for this.
     package mutating func succeeded(_ turn: inout Turn) -> [Action] {
         turn.schedule(.consumer(id, .save), at: dueAt)
         return inFlight.take() ?? []

@@ -1,10 +1,10 @@
 import Model
 
-/// Sends the messages in a consumer's window to its client, or to the members of its group.
+/// Sends a consumer's pending messages to its client, or to the members of its group.
 ///
 /// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes:
-/// - The node stores the delivery's number, and only then sends the message. If the message is sent again, it has the
-///   same number, so the client recognizes the duplicate.
+/// - The node gives the message a number and stores that number. Only then does it send the message. If the message is
+///   sent again, it has the same number, so the client recognizes the duplicate.
 /// - The node stores the client's confirmation, and only then lets the client forget the number. After that, the
 ///   message is never sent again.
 final class ConsumerSender {
@@ -30,7 +30,7 @@ final class ConsumerSender {
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
-    /// Sends what a consumer can send now, and refills its window.
+    /// Sends as many of a consumer's messages as it may receive now, and loads more messages to send.
     func serve(_ consumer: Consumer, _ turn: inout Turn) {
         guard consumer.isOpen, context.session(of: consumer).map({ context.sessions[$0].isCongested }) != true else {
             return
@@ -38,8 +38,8 @@ final class ConsumerSender {
         let timeout = consumer.window.nextTimeout
         var budget = context.settings.topics.perTurn
         var hasResumed: Bool
-        // Topics that have been waiting for a free group member go first. Otherwise, a busy topic could keep every
-        // member full, and the waiting topics would starve.
+        // Start with the topics that have been waiting for a group member to have room. Otherwise, one busy topic could
+        // take all the room, and the other topics would wait forever.
         resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
@@ -162,7 +162,7 @@ final class ConsumerSender {
         serve(consumer, &turn)
     }
 
-    /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
+    /// Gives a dispatcher's next delivery to a member. Returns false if the delivery must wait.
     private func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = context.topics.index(of: delivery.topic) else { return false }
         // The group's read position has moved back, and the group will read this message from the log again. Drop this
@@ -173,13 +173,14 @@ final class ConsumerSender {
             dispatcher.window.remove(delivery.id.number)
             return true
         }
-        // If earlier deliveries of this topic were set aside, set this one aside too, so that the topic stays in order.
+        // Earlier deliveries of this topic could not be sent yet, and are waiting outside the queue. This delivery must
+        // wait with them, so that it does not overtake them.
         if dispatcher.window.hasSetAside(delivery.topic) {
             setNextAside(of: dispatcher, &turn)
             return true
         }
         let (key, isAllowed) = (dispatcher.key, authorizer.mayShare(topic))
-        // Read a message from the log only when a member can take it. Until then, it would only use memory.
+        // To save memory, do not load the message from the log until a member can take it.
         if delivery.needsMessage, loader.hasFreeMember(in: dispatcher, where: isAllowed) {
             if loader.loadMessage(of: delivery, dispatcher, &turn) { return false }
             saver.drop(delivery, of: dispatcher, &turn)
@@ -204,8 +205,9 @@ final class ConsumerSender {
         return true
     }
 
-    /// Takes the next delivery out of a group's queue, because it cannot be sent yet. If too many deliveries are set
-    /// aside like this, some are dropped and later read from the log again.
+    /// Sets aside the next delivery in a group's queue, because it cannot be sent yet. Only a limited number of
+    /// deliveries can be set aside. Beyond that limit, some are dropped from memory, and the group later reads them
+    /// from the log again.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
@@ -278,7 +280,8 @@ final class ConsumerSender {
         }
         switch purpose {
         case .backlog(let name):
-            // If the window has filled up in the meantime, the page is read again later.
+            // While the log was being read, the consumer may have run out of room for more messages. If so, drop these
+            // messages. They are read again later.
             guard consumer.window.room >= 0 else { break }
             for gap in page.gaps { loader.report(gap, in: name, to: consumer, &turn) }
             for item in page.messages { loader.append(item, to: consumer, &turn) }

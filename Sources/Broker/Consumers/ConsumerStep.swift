@@ -1,13 +1,13 @@
 import Model
 
-/// A part of a consumer's request that can take several iterations of the event loop.
+/// One step in handling a consumer's request. A step can last for several iterations of the event loop.
 enum ConsumerStep {
     /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
     /// Waits until the other nodes confirm that they forward matching messages to this node. They forward the messages
     /// of in-memory topics only on request.
     case awaitInterest(TopicFilter)
-    /// Waits until the subscription's group has started.
+    /// Waits until the consumer group that the subscription joins is running. Gives up at the time `until`.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
     case finishOpening(OpenedConsumer)
     case finishSubscribing([(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)], RequestReference)

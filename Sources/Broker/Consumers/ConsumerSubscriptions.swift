@@ -92,8 +92,9 @@ struct ConsumerSubscriptions {
 
     /// Removes a subscription.
     ///
-    /// - Returns: nil if the subscription did not exist. Otherwise, what the caller must still clean up: whether other
-    ///   nodes still forward messages for the filter, and the presence entry that makes the consumer a group member.
+    /// - Returns: nil if the subscription did not exist. Otherwise, two values that tell the caller what to clean up.
+    ///   `holdsInterest` is true if other nodes still forward messages for the filter. `membership` is the presence
+    ///   entry that makes the consumer a group member.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)
@@ -108,8 +109,8 @@ struct ConsumerSubscriptions {
         lastMatch = nil
     }
 
-    /// Records that this consumer asks other nodes to forward a filter's messages. Returns false if it has already
-    /// asked.
+    /// Remembers that this consumer has asked the other nodes to forward the messages that match `filter`. Returns
+    /// false if it had asked before.
     mutating func addInterest(_ filter: TopicFilter) -> Bool { interests.insert(filter).inserted }
 
     func holdsInterest(_ filter: TopicFilter) -> Bool { interests.contains(filter) }

@@ -127,7 +127,8 @@ package final class Consumers {
 
     /// Requeues a group's messages after a member has joined, left or changed.
     ///
-    /// - Returns: the group's dispatcher, which may now have messages to send; nil if this loop does not run it.
+    /// - Returns: the group's dispatcher, which may now have messages to send; nil if the dispatcher does not run on
+    ///   this loop.
     func requeueDeliveries(of key: ConsumerKey, after event: PresenceEvent) -> Consumer? {
         guard let dispatcher = dispatcher(of: key) else { return nil }
         if event.what == .left {

@@ -4,14 +4,14 @@ import Model
 /// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 package struct DeliveryWindow {
-    /// The maximum number of deliveries that are stored in the consumer's record. The window in memory can hold more,
-    /// for example in a group with many users.
+    /// The maximum number of deliveries that are saved with the consumer. More can be in memory, for example in a group
+    /// with many users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
     let size: Int
     private var deliveries: [UInt16: PendingDelivery] = [:]
-    /// The numbers of the deliveries that are not in flight, in order.
+    /// The deliveries that are waiting to be sent, in order. Each element is a key in `deliveries`.
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
     /// The total size of the deliveries' messages. A message counts even if it is no longer in memory.
@@ -19,7 +19,8 @@ package struct DeliveryWindow {
     /// The deliveries whose messages are in memory. Tracked only for a group's dispatcher.
     private var loaded: Set<UInt16> = []
     private(set) var loadedBytes = 0
-    /// How many deliveries and bytes each user has in flight. Tracked only for a group's dispatcher.
+    /// How many deliveries and bytes each user has in flight. Nil unless this consumer hands out the messages of a
+    /// group.
     private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
@@ -27,7 +28,7 @@ package struct DeliveryWindow {
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
-    /// No delivery in flight times out before this time.
+    /// A lower bound for the next timeout of any delivery in flight.
     package private(set) var nextTimeout = MonotonicTime.distantFuture
 
     package init(size: Int, of key: ConsumerKey) {
@@ -45,23 +46,23 @@ package struct DeliveryWindow {
     /// The approximate memory of the deliveries and their messages in bytes.
     var byteCount: Int { bytes + deliveries.count * 256 }
 
-    /// Whether the window has room to send another delivery. Always true for a group's dispatcher, which checks each
-    /// user separately with ``hasRoom(for:)``.
+    /// Whether the window has room to send another delivery. Always true for a group's dispatcher, because a dispatcher
+    /// has a separate limit for each user: see ``hasRoom(for:)``.
     package var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // A group must keep reading for its idle members while other members are busy, so deliveries in flight do not
-        // count. Deliveries that no member can take may fill up to `readAhead` slots. Allow twice that many, to leave
-        // room for new messages.
+        // In a group, busy members must not keep idle members from getting messages. So deliveries in flight do not
+        // count here. Up to `readAhead` deliveries may be waiting because no member can take them. The limit is twice
+        // that number, so that there is still room for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
-    /// Whether there is room for a message that the consumer did not read itself: one from an `enqueue` command or from
-    /// a group.
+    /// Whether there is room for another message from an `enqueue` command or from a group. This limit does not apply
+    /// to messages that the consumer reads itself.
     var acceptsEnqueued: Bool {
         deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
     }
@@ -87,9 +88,9 @@ package struct DeliveryWindow {
         if delivery.assignment != nil { assignedCount += 1 }
     }
 
-    /// Marks ``next`` as in flight.
+    /// Marks the next queued delivery as in flight.
     ///
-    /// - Parameter user: the user that the receiving group member is logged in as. The delivery counts towards this
+    /// - Parameter user: the user name of the group member that receives the delivery. The delivery counts towards this
     ///   user's share of the window.
     package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
     {
@@ -166,19 +167,21 @@ package struct DeliveryWindow {
 
     func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
 
-    /// Sets ``next`` aside: the delivery stays out of the queue until ``requeueSetAside(of:)`` is called for its topic.
+    /// Takes the next delivery out of the queue. It stays out until ``requeueSetAside(of:)`` is called for its topic.
     mutating func setNextAside() { aside.append(deliveries[existing: queue.removeFirst()]) }
 
-    /// Puts a topic's set-aside deliveries back into the queue. If `topic` is nil, does this for all topics.
+    /// Requeues the deliveries that ``setNextAside()`` took out of the queue for `topic`. If `topic` is nil, does this
+    /// for all topics.
     mutating func requeueSetAside(of topic: TopicName? = nil) {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// If too many deliveries are set aside, drops the waiting deliveries of one topic and returns them. The caller
-    /// must later read their messages from the log again.
+    /// Deliveries are set aside when no member of the group can take them. If there are too many of these, this method
+    /// removes the waiting deliveries of one topic and returns them. The caller must later read their messages from the
+    /// log again.
     ///
-    /// The method prefers deliveries that were never given to a member. These are the topic's newest messages, so
-    /// reading them again causes no duplicates.
+    /// If possible, the method removes only deliveries that were never given to a member. These are the topic's newest
+    /// messages, so reading them again causes no duplicates.
     mutating func removeExcess() -> [PendingDelivery]? {
         guard aside.isOverfull else { return nil }
         let fresh = aside.largest { !deliveries[existing: $0.number].wasAssigned }
@@ -201,7 +204,8 @@ package struct DeliveryWindow {
     /// The deliveries to save, in order. Messages that came from a group are left out, because the group saves them
     /// itself.
     ///
-    /// For a group's dispatcher, the result can exceed ``storedLimit``.
+    /// The result has at most ``storedLimit`` entries, unless this window belongs to a group's dispatcher. A dispatcher
+    /// saves all its deliveries.
     package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
@@ -211,7 +215,8 @@ package struct DeliveryWindow {
 
     mutating func markSaved(through serial: UInt64) { savedThrough = max(savedThrough, serial) }
 
-    /// Queues stored deliveries under their old numbers. Their messages must be loaded before they can be sent.
+    /// Queues deliveries that were restored from storage. Each delivery keeps the number that it had before. The caller
+    /// must load a delivery's message before sending it.
     package mutating func restore(_ stored: [PendingDelivery], lastNumber: UInt16) {
         for var delivery in stored where deliveries[delivery.id.number] == nil {
             delivery.wasAssigned = true
@@ -229,8 +234,8 @@ package struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
-        // The delivery may have been set aside during the read. Do not load it then, because the size of a delivery
-        // must not change while it is set aside.
+        // While the message was being read from the log, the delivery may have been moved to `aside`. The size of a
+        // delivery must not change there, so do not attach the message.
         guard !aside.contains(deliveries[existing: number].topic) else { return }
         bytes += item.record.payloadCount - deliveries[existing: number].size
         deliveries[existing: number].item = item
@@ -272,7 +277,7 @@ package struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
-    /// Whether the latest attempt to send the message may have been a repeat.
+    /// The value that `wasSent` had before the latest attempt to send the message.
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?
@@ -280,7 +285,8 @@ package struct PendingDelivery {
     fileprivate(set) var member: String?
     /// The user that ``member`` is logged in as. Used only in the window of a group's dispatcher.
     fileprivate var user: String?
-    /// Whether the delivery may ever have been in flight. It stays true even if the group member declined the delivery.
+    /// True if the message has been sent at least once, even if a group member then declined it. Also true for a
+    /// delivery that was restored from storage, because its message may have been sent before.
     fileprivate var wasAssigned = false
     /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
     var assignment: ConsumerMessage.Assignment?

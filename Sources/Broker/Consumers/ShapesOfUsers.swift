@@ -7,10 +7,11 @@ import Model
 /// Each additional shape makes it slower to match a message against the filters. The limit is per user, because a user
 /// could evade a per-connection limit by opening more connections.
 struct ShapesOfUsers {
-    /// For each user, the number of subscriptions with each shape.
+    /// For each user, the number of subscriptions with each filter shape (the positions of a filter's wildcards).
     private var users: [[UInt8]: [String: Int]] = [:]
 
-    /// Checks a new filter against the user's limit on shapes. Returns nil if the consumer may add the filter.
+    /// Returns a refusal if the new filter would give the user too many different arrangements of wildcards (shapes).
+    /// Returns nil if the consumer may add the filter.
     func refusal(of filter: TopicFilter, for key: ConsumerKey) -> Refusal? {
         guard let (user, shape) = Self.entry(filter, key), let shapes = users[user], shapes[shape] == nil,
             shapes.count >= ConsumerLimits.deepShapesPerUser
@@ -31,8 +32,8 @@ struct ShapesOfUsers {
         if users[user]!.isEmpty { users[user] = nil }
     }
 
-    /// Returns the user and the shape under which a filter is counted. Returns nil for exempt filters: those without
-    /// wildcards, those with few levels, and those of groups.
+    /// Returns the consumer's user and the filter's shape (the positions of its wildcards). Returns nil if the limit
+    /// does not apply: the filter has no wildcards, has few levels, or belongs to a group.
     private static func entry(_ filter: TopicFilter, _ key: ConsumerKey) -> (user: [UInt8], shape: String)? {
         guard filter.exact == nil, case .exclusive(let user, _) = key,
             filter.text.utf8.count(where: { $0 == UInt8(ascii: "/") }) >= ConsumerLimits.shallowLevels

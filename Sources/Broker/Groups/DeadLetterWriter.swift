@@ -17,10 +17,10 @@ final class DeadLetterWriter {
 
     init(context: ShardContext) { self.context = context }
 
-    /// Writes the dead letter of a message that a group has given up.
+    /// Writes a message to the dead-letter topic after a group has stopped retrying it.
     func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
-        // A topic with a very long name cannot have a dead-letter topic, so the message stays only in the original
-        // topic. Older nodes let members join a group on such a topic.
+        // If a topic's name is very long, there is no room for the prefix `$dead/`. The message then stays only in the
+        // original topic. This node refuses groups with acks on such a topic, but older nodes allow them.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
         guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.item.record.message else {
             return .failed
@@ -34,8 +34,8 @@ final class DeadLetterWriter {
             messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
                 ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
             payload: Self.letter(key, work, message), isAwaited: false)
-        // Write only to this generation of the dead-letter topic. Another event loop may be deleting and recreating the
-        // topic right now, and the message must not end up in the new one.
+        // Another event loop may be deleting and recreating the dead-letter topic right now. Set the generation, so
+        // that the message cannot end up in the recreated topic.
         draft.generation = letters.generation
         if case .failure? = context.ledger.publish([draft]).first { return .failed }
         return .written
@@ -46,8 +46,8 @@ final class DeadLetterWriter {
         guard !context.isOutdated(name), let definition = context.topics[topic]?.definition else { return nil }
         if let letters {
             if letters.keepsDeadLetters(of: definition) { return letters }
-            // This dead-letter topic is left over from a deleted topic with the same name. Older versions of Roost did
-            // not delete the two together.
+            // This dead-letter topic belongs to an earlier topic with the same name. Older versions of Roost left the
+            // dead-letter topic behind when they deleted a topic.
             _ = context.ledger.destroyTopic(name, authorizedBy: letters)
         }
         // The dead-letter topic gets the retention of the original topic, unless a rule in the configuration sets
@@ -95,8 +95,8 @@ final class DeadLetterWriter {
         return writer.bytes
     }
 
-    /// The maximum size of a dead letter's data and headers, in bytes. A dead letter must fit in a 2 MiB frame between
-    /// nodes, and JSON escaping can make its text six times longer.
+    /// The maximum size of a dead letter's data and headers after encoding, in bytes. The limit is needed because nodes
+    /// send each other frames of at most 2 MiB, and JSON escaping can make a message six times longer.
     private static let contentLimit = 1_792 << 10
 
     /// Writes the message's content into a dead letter, in the first of these forms that is small enough:

@@ -24,15 +24,15 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// Offsets that were already queued once. After the read position moves back, the dispatcher skips them to avoid
-    /// duplicates.
+    /// The offsets of messages that have already been queued. If the dispatcher goes back and reads these messages
+    /// again, it does not queue them a second time.
     var skipped = OffsetRanges()
     /// Acknowledgements that reached this node after another node had taken over the partition. They are not in the
     /// group's record yet.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
-    /// The members that are paused because they declined a message. The list is sorted by the end of the pause.
+    /// The members that are paused because they declined a message, sorted by `until`.
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false

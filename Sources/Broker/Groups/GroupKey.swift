@@ -34,10 +34,12 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     package func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// A rendezvous-hashing score that picks a successor for a stopped or restarted node (`origin`). The live node with
-    /// the highest score dispatches the messages that the stopped node has left for this group.
+    /// A score that decides which node takes over from `origin`, a process that has stopped. The live node with the
+    /// highest score dispatches the group's remaining messages from that process. This method is known as rendezvous
+    /// hashing.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
-        // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
+        // Mix the bits as in the last step of SplitMix64. If one input bit changes, about half of the result's bits
+        // change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1
         mixed = (mixed ^ mixed >> 30) &* 0xBF58_476D_1CE4_E5B9
         mixed = (mixed ^ mixed >> 27) &* 0x94D0_49BB_1331_11EB

@@ -18,8 +18,8 @@ final class GroupMemberHandler {
         memberships = GroupMemberships(settings: context.settings, location: context.location)
     }
 
-    /// Passes a message to its group member. If the publishing node had made changes to topics that this node has not
-    /// received yet, holds the message until they arrive.
+    /// Passes a message to its group member, or holds it back. The publishing node may have changed a topic before it
+    /// published the message. In that case, the message waits until this node has received the change.
     func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         let record = delivery.record
         if record.origin == context.location.origin { return deliverNow(delivery, &turn) }
@@ -38,8 +38,8 @@ final class GroupMemberHandler {
         heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
     }
 
-    /// Releases the deliveries that were waiting for a change to a topic, if the change has arrived. Returns a delivery
-    /// to its group if it has waited too long.
+    /// Checks the deliveries that are waiting for a change to their topic. If the change has arrived, the delivery goes
+    /// to its member. A delivery that has waited too long goes back to its group.
     func heldDeliveriesAreDue(_ turn: inout Turn) {
         var positions: [Origin: UInt64] = [:]
         for origin in heldDeliveries.origins { positions[origin] = context.ledger.registryPosition(of: origin) }
@@ -63,8 +63,8 @@ final class GroupMemberHandler {
         memberships.leave(name, participant, &turn)
     }
 
-    /// Takes the deliveries that are on hold for a member, and returns them to their queue groups. Pass a topic `name`
-    /// to limit this to one topic.
+    /// Gives messages back to their queue groups if they are still waiting to be sent to this member. If `name` is not
+    /// nil, only that topic's messages are given back.
     ///
     /// Call this before the member leaves. Otherwise, the group would assume that the member has received these
     /// messages.
@@ -84,8 +84,8 @@ final class GroupMemberHandler {
         }
     }
 
-    /// Returns a delivery to its group, which pauses the member for ``ShardSettings/GroupSettings/pause``. This does
-    /// not count as a delivery attempt.
+    /// Gives a delivery back to its group, without counting a delivery attempt. The group then sends nothing to this
+    /// member for ``ShardSettings/GroupSettings/pause``.
     private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         switch delivery {
         case .queueGroup(let work):
@@ -156,7 +156,8 @@ final class GroupMemberHandler {
         memberships.recall(id, from: connection, &turn)
     }
 
-    /// Removes a closing connection from its groups, and returns its waiting deliveries to them.
+    /// Removes a closing connection from its queue groups. Messages that were still waiting to be sent to the
+    /// connection go back to their groups.
     func closed(_ participant: Participant, _ turn: inout Turn) {
         declineHeldDeliveries(to: participant.connection, in: nil, &turn)
         memberships.closed(participant, &turn)

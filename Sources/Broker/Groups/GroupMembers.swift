@@ -26,7 +26,7 @@ package struct GroupMembers {
         keysOfTopics[key.topic, default: []].insert(key)
     }
 
-    /// Removes the member with this announcement.
+    /// Removes the member that was inserted with the key `announcement`.
     ///
     /// - Returns: the member's group; nil if there is no such member.
     mutating func remove(_ announcement: PresenceKey) -> GroupKey? {

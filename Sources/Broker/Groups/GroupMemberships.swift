@@ -43,8 +43,8 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Checks the presence limits, because joining a queue group takes one presence entry. Returns nil if the
-    /// connection may join.
+    /// Returns nil if the connection may join a queue group. Each member of a group uses one presence entry, so the
+    /// limits on presence entries apply.
     ///
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -54,7 +54,7 @@ package struct GroupMemberships {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
-    /// Announces a connection as a group member. It receives no messages until its subscription is active.
+    /// Announces a connection as a group member. The connection receives no messages until its subscription is active.
     package mutating func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         let (connection, topic) = (participant.connection, key.topic)
         let announcement = GroupMemberAnnouncement(
@@ -67,8 +67,8 @@ package struct GroupMemberships {
             clients[existing: connection].groups[existing: topic].announcement = announcement
             clients[existing: connection].groups[existing: topic].ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
-            // The connection may be switching from another group on this topic. Forget its unacknowledged messages,
-            // because the old group gives them to other members.
+            // The connection may be switching from another group on this topic. Forget the messages that the client has
+            // not acknowledged, because the old group gives them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[existing: connection].groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
@@ -134,8 +134,8 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns a cursor update that moves a member past the messages that went to other members. Send it before the
-    /// member's next message, which is at `offset` in `partition`.
+    /// Returns a cursor update that lets a member skip the messages that went to other members. The caller must send
+    /// this update before the member's next message. That message is at `offset` in `partition`.
     ///
     /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes the offsets that
     ///   it reports.

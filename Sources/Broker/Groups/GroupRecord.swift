@@ -14,13 +14,13 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. An active group rewrites its record long before this limit would delete it.
+    /// How many messages `$groups` keeps. An active group writes a new record long before its old record is dropped.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
     package let generation: UInt32
-    /// The user who created the group, and whose group limit it counts towards. Older versions of Roost did not store
-    /// the user.
+    /// The user who created the group. Each user may create only a limited number of groups. Older versions of Roost
+    /// did not store the user.
     var user: String?
     /// Where the group started. Earlier messages never belonged to the group.
     package var start: Cursor
@@ -122,7 +122,8 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// For the given partitions, replaces `done` with the equivalent range in `settled`.
+    /// Moves the progress of these partitions from `done` to `settled`. For example, if `start` is 2 and `done` is 5,
+    /// it removes the entry in `done` and adds 3...5 to `settled`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
@@ -158,10 +159,10 @@ struct KnownGroup {
     var record: GroupRecord
     /// The local sequence number of the group's first record.
     let sequence: UInt64
-    /// Whether this node wrote the first record.
+    /// Whether the group's first record was written by this node.
     let isOwn: Bool
-    /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived. Used to tell how soon the
-    /// retention limit of `$groups` will delete that record.
+    /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. The difference from the
+    /// current count shows how old the record is. Age matters because the topic `$groups` deletes its oldest records.
     var mark: UInt64
     /// When the group last had members. The initial value is the time when the group's first record arrived.
     var lastUsed: MonotonicTime

@@ -2,16 +2,16 @@ import Model
 
 /// The stored progress of all queue groups that use acknowledgements, as read from `$groups`.
 ///
-/// A group uses memory on every node, even if it has no members. To free that memory, a group expires unless its record
-/// is regularly written to `$groups` again (*renewed*). This type tracks expiry and renewal, and limits the number of
-/// groups per user.
+/// A group uses memory on every node, even if it has no members. So groups expire. To keep a group, a node must
+/// regularly *renew* it, by writing the group's record to `$groups` again. This type tracks expiry and renewal, and
+/// limits the number of groups per user.
 package struct GroupRecords {
     /// The result of merging a record from `$groups`.
     package enum Change {
-        /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
+        /// The record was ignored. Either its topic has been deleted and created again, or there are too many groups.
         case none
-        /// An expired group with the same name was removed. The record did not create a new group, because there are
-        /// too many groups.
+        /// The record names a group that had expired, so that group was removed. No new group replaced it, because
+        /// there are too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -25,7 +25,7 @@ package struct GroupRecords {
     /// When the next renewal check is due. Renewing a record keeps a group with members from expiring.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
-    /// The earliest time of the next search for expired groups.
+    /// Until this time, there is no new search for expired groups.
     private var nextSearchAt = MonotonicTime.zero
 
     /// - Parameter origin: this node's id and current epoch.
@@ -62,8 +62,8 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a record that has arrived in `$groups`. That topic keeps a limited number of records, so new ones push
-    /// out old ones. Returns true if it is time to look for old records that must be written again.
+    /// Counts a record that has arrived in `$groups`. That topic keeps only its newest records, so a record that is
+    /// still needed must be written again before it is dropped. Returns true if it is time to look for such records.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groups.refreshInterval / 10) == 0 else { return false }
@@ -144,7 +144,8 @@ package struct GroupRecords {
         return age >= lifetime(of: group.record, topics).milliseconds / 2
     }
 
-    /// Schedules the next check of all records, early enough to renew each record before its group expires.
+    /// Schedules the next check for group records that must be renewed. The check comes early enough that no record
+    /// expires first.
     ///
     /// - Returns: when the check is due; nil if one was scheduled already.
     mutating func scheduleRenewals(at now: MonotonicTime) -> MonotonicTime? {
@@ -161,10 +162,11 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must now be written to `$groups` again, because the record would
-    /// otherwise expire or be pushed out by newer records. Groups that have long had no members are left out.
+    /// Returns the groups among `keys` whose records must be written to `$groups` again. A record needs this before it
+    /// expires, and before newer records push it out of that topic. A group is left out if it has had no members for a
+    /// long time.
     ///
-    /// Returns an empty array if no renewal check is due.
+    /// Returns an empty array if it is not yet time to check.
     package mutating func dueRenewals(
         of keys: some Collection<GroupKey>, _ members: GroupMembers, _ topics: Topics, at now: Now
     ) -> [GroupKey] {

@@ -2,12 +2,12 @@ import Model
 
 /// Decides which partitions this node dispatches to queue groups.
 ///
-/// Each node writes to its own partitions and dispatches their messages. When the node stops, those partitions lose
-/// their dispatcher. A restart does not bring it back, because a restarted node uses new partitions. For groups with
-/// acknowledgements, one live node takes over each orphaned partition.
+/// Each node writes to its own partitions and dispatches their messages. When the node stops, its partitions are
+/// orphaned: nobody dispatches them. They stay orphaned after a restart, because the node then uses new partitions. For
+/// groups with acknowledgements, one live node takes over each orphaned partition.
 ///
-/// Each node computes the takeover from its own list of live nodes, so the lists must agree. The nodes therefore wait
-/// until no node has started or stopped for ``ShardSettings/GroupSettings/takeoverDelay``. They wait at most
+/// Each node uses its own list of live nodes to work out who takes over, so the lists must agree. The nodes therefore
+/// wait until no node has started or stopped for ``ShardSettings/GroupSettings/takeoverDelay``. They wait at most
 /// ``ShardSettings/GroupSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
@@ -21,13 +21,14 @@ package struct GroupShares {
     package private(set) var assignedAmong: Set<Origin>?
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The peers that have come online since partitions were last assigned. This node skips their messages, because
-    /// live peers dispatch their own. If it later takes over from one of these peers, it must go back and read what it
-    /// skipped.
+    /// The peers that have come online since partitions were last assigned. A live peer dispatches its own messages, so
+    /// this node skips them. If this node later takes over from such a peer, it must go back and read the skipped
+    /// messages.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The deadline for the next assignment of partitions. It applies even if nodes keep starting and stopping.
+    /// The latest time for the next assignment of partitions. Each node that starts or stops postpones the assignment,
+    /// but not beyond this time.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -37,7 +38,8 @@ package struct GroupShares {
         )
     }
 
-    /// Schedules the first assignment after startup. The delay gives this node time to discover its peers.
+    /// Decides when partitions are first assigned to nodes after startup. This node waits a little, so that it can
+    /// discover its peers.
     ///
     /// - Returns: when the assignment is due.
     package mutating func scheduleFirstAssignment(at now: MonotonicTime) -> MonotonicTime {
@@ -48,7 +50,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A live peer dispatches its own partitions, even if the last assignment gave them to this node.
+        // A partition is dispatched by the node that writes it, as long as that node is alive. This holds even if the
+        // partition was last assigned to another node.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -100,8 +103,8 @@ package struct GroupShares {
         return before != assignedAmong || !returned.isEmpty ? returned : nil
     }
 
-    /// Returns the nodes that disappeared less than `delay` ago. They keep their partitions until `delay` has passed.
-    /// Also schedules a reassignment for when the first of these grace periods ends.
+    /// Returns the nodes that disappeared less than `delay` ago. Such a node keeps its partitions until `delay` has
+    /// passed. Also schedules the next reassignment, which is due `delay` after the earliest disappearance.
     private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

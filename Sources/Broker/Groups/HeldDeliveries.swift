@@ -10,7 +10,7 @@ package struct HeldDeliveries {
     static let countLimit = 4_096
     /// Once the waiting deliveries add up to this many bytes, further deliveries are declined.
     static let byteLimit = 16 << 20
-    /// How long a delivery waits before it is declined.
+    /// How long a delivery may wait for the missing topic changes. After this time, this node declines the delivery.
     static let timeLimit: Duration = .milliseconds(50)
     /// How often the event loop checks whether the missing topic changes have arrived.
     static let checkInterval: Duration = .milliseconds(1)

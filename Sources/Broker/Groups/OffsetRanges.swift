@@ -136,7 +136,8 @@ extension OffsetRanges {
             for _ in 0..<count {
                 let (lower, isBeyond) = end.addingReportingOverflow(try reader.varint())
                 let (upper, isTooLong) = lower.addingReportingOverflow(try reader.varint())
-                // `lower` must be greater than `end`: offsets start at 1, and the encoder merges adjacent ranges.
+                // A valid range starts after `end`, which is the end of the previous range: the encoder merges ranges
+                // that touch. For the first range, `end` is 0, and offsets start at 1.
                 guard !isBeyond, !isTooLong, lower > end, upper > lower else { throw .invalid("ranges") }
                 sets[partition, default: RangeSet()].insert(contentsOf: lower..<upper)
                 end = upper

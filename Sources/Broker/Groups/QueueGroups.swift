@@ -6,8 +6,8 @@ import Model
 /// group. The member can be connected to any node. If the dispatching node dies, a live node takes over its remaining
 /// messages. On each node, each group is handled by one event loop.
 ///
-/// The topic `$groups` stores the progress of groups with acknowledgements. Groups without acknowledgements exist only
-/// while they have members.
+/// If a group's members acknowledge messages, the group's progress is stored in the topic `$groups`. Any other group
+/// exists only while it has members.
 package struct QueueGroups {
     private let settings: ShardSettings
     private let location: ShardLocation
@@ -48,10 +48,10 @@ package struct QueueGroups {
         reader = GroupRecordReader(settings: settings)
     }
 
-    /// Whether there are no groups. If so, the caller does not need to pass messages in.
+    /// Whether there are no groups. If so, the caller does not need to tell this type about new messages.
     package var isEmpty: Bool { keysOfTopics.isEmpty }
 
-    /// The number of known groups with acknowledgements.
+    /// How many groups have a record in `$groups`. Only groups that use acknowledgements have one.
     package var knownCount: Int { records.count }
 
     /// Describes at most `limit` of this loop's groups. If `topic` is set, describes only the groups of that topic.
@@ -102,8 +102,8 @@ package struct QueueGroups {
         } else {
             dispatchers[existing: key].addMember(member)
         }
-        // A group expires unless its record is rewritten regularly. Now that the group has a member, check soon whether
-        // a rewrite is due.
+        // A group expires unless it is saved to `$groups` regularly. Now that the group has a member, check soon
+        // whether it is time to save it again.
         if key.acknowledges { wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn) }
         dispatch(key, &topics, &turn)
     }
@@ -130,8 +130,8 @@ package struct QueueGroups {
         keysOfTopics[key.topic].append(key)
     }
 
-    /// Starts the queue groups of a new topic. Members can exist already, because this loop may learn about a member
-    /// before it learns about the topic.
+    /// Starts the queue groups of a new topic. A group may already have members, because this loop can learn about a
+    /// member before it learns about the topic.
     package mutating func topicCreated(_ topic: TopicName, _ topics: Topics) {
         for key in members.keys(of: topic) where !key.acknowledges && dispatchers[key] == nil {
             startWithoutRecord(key, topics)
@@ -373,7 +373,8 @@ package struct QueueGroups {
         if work.attempts < settings.groups.attempts {
             dispatchers[existing: key].putBack(work)
         } else {
-            // The group's progress cannot move past this message until it has been written to the dead-letter topic.
+            // Queue the message for the dead-letter topic. The group counts the message as done only once it is written
+            // there.
             deadLetters.append((key, work))
             wake(at: turn.now.monotonic, &turn)
         }
@@ -404,11 +405,15 @@ package struct QueueGroups {
         wake(at: recordsAt, &turn)
     }
 
-    /// Whether a round of scheduled work (takeovers, dead letters, progress records and retries) is due.
+    /// Returns whether a round of scheduled work is due: takeovers, dead letters, progress records and retries.
     ///
-    /// If it is, the shard calls ``recordsToWriteBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``drainDeadLetters()``,
-    /// ``recordsToWrite(_:_:)`` and ``endRound(_:_:)``, in this order, and writes the records and dead letters that
-    /// they return.
+    /// If so, the shard calls these methods in order, and writes any records and dead letters that they return:
+    ///
+    /// 1. ``recordsToWriteBeforeTakeover(at:)``
+    /// 2. ``takeOver(_:_:)``
+    /// 3. ``drainDeadLetters()``
+    /// 4. ``recordsToWrite(_:_:)``
+    /// 5. ``endRound(_:_:)``
     package mutating func beginRound(at now: MonotonicTime) -> Bool {
         guard dueAt <= now else { return false }
         dueAt = .distantFuture
@@ -447,7 +452,8 @@ package struct QueueGroups {
     /// Whether any message that this loop dispatched is still unacknowledged.
     package var hasMessagesInFlight: Bool { !groupsOfDeliveries.isEmpty }
 
-    /// Stops dispatching to groups with acknowledgements, and schedules an immediate write of their progress.
+    /// Pauses the groups that use acknowledgements: they get no more messages. Also schedules an immediate write of
+    /// their progress.
     package mutating func pause(_ turn: inout Turn) {
         isPaused = true
         guard !changed.isEmpty else { return }
@@ -463,9 +469,11 @@ package struct QueueGroups {
 
     // MARK: Nodes that join and leave
 
-    /// Replaces the set of live peers with `runs`, and schedules a reassignment of the partitions.
+    /// Updates the set of live peers, and schedules a reassignment of the partitions.
     ///
-    /// - Parameter ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
+    /// - Parameters:
+    ///   - runs: the id and current epoch of each live peer.
+    ///   - ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
             wake(at: time, &turn)
@@ -484,11 +492,11 @@ package struct QueueGroups {
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// Reassigns partitions if that is due, and resends lost acknowledgements. This node may take over partitions from
-    /// stopped nodes, and may hand other partitions over to peers.
+    /// Reassigns partitions among the nodes, if it is time to do so. This node may take over partitions from stopped
+    /// nodes, or hand partitions over to peers. Also resends lost acknowledgements.
     ///
-    /// - Returns: the nodes that are now considered alive, or nil if the assignment is unchanged. All other nodes are
-    ///   dead, and the caller must stop tracking the unacknowledged deliveries that came from them.
+    /// - Returns: the live nodes, or nil if the assignment is unchanged. The caller must stop tracking unacknowledged
+    ///   deliveries from any node that is not in this set.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {
@@ -508,8 +516,8 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // A node that was considered dead may have come back for a short time. While it was back, the dispatcher
-            // skipped its messages. Read its partitions again, so that those messages are not lost.
+            // A node that was considered dead may have come back for a short time. During that time, the dispatcher
+            // skipped that node's messages. Read that node's partitions again, so that the messages are not lost.
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)
@@ -525,7 +533,8 @@ package struct QueueGroups {
         return found
     }
 
-    /// Rewinds the group to its saved progress in the given partitions, for example after a takeover.
+    /// Rewinds the group to its saved progress in the given partitions. This is needed, for example, when this node
+    /// takes the partitions over from another node.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
         var offsets = dispatchers[existing: key].readThrough.offsets
@@ -545,8 +554,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles a page of stored records that was read from `$groups` during startup. Records that are published in the
-    /// meantime are merged immediately, without waiting for this read.
+    /// At startup, the groups' records are read from `$groups` page by page. This method handles one page. If a new
+    /// record is published during startup, it is merged at once and does not wait for the remaining pages.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -571,8 +580,8 @@ package struct QueueGroups {
 
     /// Merges a record from `$groups` into the state of its group.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        // Count every record, even one for a deleted topic. `$groups` keeps a limited number of records, so each new
-        // one brings the older ones closer to eviction.
+        // Count every record, even one for a deleted topic. `$groups` keeps only its newest records. The count tells us
+        // when old records must be written again so that they are not lost.
         if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
@@ -611,7 +620,8 @@ package struct QueueGroups {
         dispatchers[existing: key].skipped = skipped
     }
 
-    /// Starts to dispatch messages to a group with acknowledgements, from its recorded progress.
+    /// Starts the dispatcher of a group whose members acknowledge messages. It continues from the group's saved
+    /// progress.
     private mutating func start(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] == nil, key.loop(of: location.loops) == location.loop, let record = records[key],
             topics[key.topic]?.definition.generation == record.generation
@@ -648,8 +658,9 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the progress records to write before calling ``takeOver(_:_:)``. That call may hand partitions over to
-    /// other nodes, which discards any unsaved progress in those partitions.
+    /// Returns the groups' unsaved progress. The caller must write these records before it calls ``takeOver(_:_:)``.
+    /// That method may hand partitions over to other nodes, and this node then forgets its progress in those
+    /// partitions.
     mutating func recordsToWriteBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }
@@ -679,8 +690,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// Returns the `$groups` record that must be written before a member can join a group with acknowledgements.
-    /// Returns nil if there is nothing to write, because the group exists and its record is recent enough.
+    /// Returns the record that must be written to `$groups` before a member can join. This applies to groups that use
+    /// acknowledgements. Returns nil if the group exists and its record is recent enough.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.

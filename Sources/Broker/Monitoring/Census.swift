@@ -21,8 +21,8 @@ package struct CensusReport: Sendable {
     var version = Version.text
     /// The number of event loops on the node.
     let loops: Int
-    /// The number of clients on the event loop. Only the last report of an answer sets it; nil means that more reports
-    /// follow.
+    /// The number of clients on the event loop. If the loop's answer is split into several reports, this is nil in all
+    /// but the last.
     var clients: UInt64?
     var subscribers: [TopicName: UInt64] = [:]
 

@@ -30,7 +30,7 @@ package struct FigureFollowers {
         if isDue { turn.emit(.report(turn.newRead(for: .followedFigures))) }
     }
 
-    /// Call this when the requested metrics have arrived. Schedules the next request for one second later.
+    /// Call this method when the requested metrics have arrived. It arranges to request them again in one second.
     ///
     /// - Returns: the connections to send the metrics to.
     package mutating func reported(_ turn: inout Turn) -> [ConnectionID] {

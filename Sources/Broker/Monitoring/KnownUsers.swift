@@ -1,7 +1,7 @@
 import Model
 
-/// The users who are connected to one event loop. Each loop sends this list to its peers, so that they can still report
-/// who was connected if the node fails.
+/// The users who are connected to one event loop. Each loop sends its list to the other nodes. If this node fails,
+/// those nodes can still report who was connected to it.
 package struct UserList: Equatable, Sendable {
     /// The id and epoch of the loop's node.
     package let origin: Origin
@@ -20,7 +20,7 @@ package struct UserList: Equatable, Sendable {
     static let byteLimit = 32_768
 }
 
-/// The users of other nodes, as last reported.
+/// The users who are connected to other nodes, according to the latest reports from those nodes.
 struct KnownUsers {
     /// The maximum number of event loops whose users are remembered.
     static let limit = 256

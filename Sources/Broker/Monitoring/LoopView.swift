@@ -2,8 +2,8 @@ import Model
 
 /// A read-only view of an event loop's state, used to explain to operators why a client does or does not get a message.
 ///
-/// To limit the cost, the view examines only a few subscribers of a topic and just counts the rest. A trace of one user
-/// is not affected, because that user's sessions are looked up by name.
+/// To limit the cost, the view examines only a few subscribers of a topic and just counts the rest. When an operator
+/// traces one user, the view still finds that user's sessions, because it looks them up by name.
 ///
 /// Do not store a view. It shares copy-on-write storage with the loop, so the loop's next change would copy that
 /// storage.
@@ -19,7 +19,8 @@ package struct LoopView {
     let subscriptions: Subscriptions
     let memberships: GroupMemberships
     let consumers: Consumers
-    /// Whether a message is hidden from a session, even though the session has permission to read the topic.
+    /// Whether a session may not see a particular message, even though it may read the topic. For example, a table row
+    /// can be restricted to certain readers.
     let isHidden: (Sequenced, Message, SessionIndex) -> Bool
 
     package init(
@@ -70,8 +71,7 @@ package struct LoopView {
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // If the stored list of filters may have been truncated, a missing match does not prove that the session was
-        // not subscribed.
+        // A full list of filters may have been truncated. The matching filter could then be among the missing ones.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"
@@ -80,8 +80,8 @@ package struct LoopView {
             entry.end.reason + (isKnown ? words : ""))
     }
 
-    /// Explains, for each of a user's sessions, whether it receives a topic's messages and why. If `user` is nil,
-    /// covers a sample of the topic's subscribers instead.
+    /// Returns a trace event for each session of `user`. The event says whether the session receives the topic's
+    /// messages, and why. If `user` is nil, returns such events for some of the topic's subscribers.
     func explain(_ name: TopicName, to user: String?, at now: Now) -> [TraceEvent] {
         let storage = user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? subscribers(of: name)
         var events = storage.prefix(Self.subscriberLimit).map { sessionIndex in
@@ -94,7 +94,8 @@ package struct LoopView {
         return events + more(than: storage.count, name, user, at: now)
     }
 
-    /// Returns an event with the number of subscribers that were not reported individually.
+    /// A trace lists at most `subscriberLimit` subscribers. If there are more, returns an event that says how many were
+    /// left out.
     func more(than count: Int, _ name: TopicName, _ user: String?, at now: Now) -> [TraceEvent] {
         let all = user.map { sessions.count(of: $0) } ?? max(count, consumers.subscriberCount(of: name, among: topics))
         guard all > Self.subscriberLimit else { return [] }
@@ -162,8 +163,8 @@ package struct LoopView {
             + (selectors.count > 3 ? ", or \(selectors.count - 3) further filters" : "")
     }
 
-    /// Lists some of a session's subscriptions. Filters that resemble `name` come first, because they may be mistyped
-    /// attempts to subscribe to that topic.
+    /// Lists some of a session's subscriptions. Filters that resemble `name` come first, because the client may have
+    /// meant `name` and mistyped it.
     private func subscriptions(of sessionIndex: SessionIndex, near name: TopicName) -> String {
         let filters = sessions[sessionIndex].subscriptions.keys(upTo: 1_000).sorted()
         let near = filters.filter { $0.isNear(name) }
@@ -244,8 +245,8 @@ extension ShardLocation {
         return event
     }
 
-    /// Describes a session for operators. If the session is an additional one on its connection, the description uses
-    /// the connection id of the main session.
+    /// Describes a session for operators. If a connection has several sessions, all of them are shown with the
+    /// connection id of its first session.
     func client(_ session: Session) -> TraceEvent.Client {
         let location = TraceEvent.Client.Location(
             loop: loop, connection: session.root ?? session.connection, dialect: session.dialect)

@@ -20,8 +20,8 @@ package struct Monitoring {
     /// Whether any trace needs events from this loop.
     var isTracing: Bool { !watches.isEmpty }
 
-    /// Stops sending metrics and traces to a connection that is closing. Also ends any pending checks of whether this
-    /// client has read its messages.
+    /// Stops sending metrics and traces to a connection that is closing. If a trace is waiting for a pong from this
+    /// connection, it stops waiting.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         figures.remove(connection)
         traces.closed(connection, &turn)

@@ -71,8 +71,8 @@ package final class MonitoringHandler {
         monitoring.traces.start(command, connection, reference, &turn)
     }
 
-    /// The `trace` methods that the hot path calls are never inlined. Inlining would add a large `LoopView` to the
-    /// stack frames of the publish and delivery code.
+    /// This method is on the hot path, like some of the other `trace` methods. They are never inlined, because that
+    /// would add a large `LoopView` to the stack frames of the code that publishes and delivers messages.
     @inline(never) func trace(_ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn) {
         monitoring.watches.trace(batch, results, view, &turn)
     }
@@ -150,8 +150,8 @@ package final class MonitoringHandler {
     /// Handles the timeout of a census (a count of the cluster's clients).
     func censusIsDue(_ number: UInt64, _ turn: inout Turn) { monitoring.censusIsDue(number, &context.sessions, &turn) }
 
-    /// Renews each trace on the other event loops, so that they keep sending events. Also tells the operator about
-    /// messages that have not reached every node.
+    /// Asks the other event loops to keep sending events for each trace. Also tells the operator about messages that
+    /// have not reached every node.
     func renewTraces(_ turn: inout Turn) { monitoring.traces.renew(&turn) }
 
     /// Handles trace events sent by an event loop on this or another node.
@@ -163,7 +163,7 @@ package final class MonitoringHandler {
     /// Handles a request to report events for a trace.
     func watch(_ order: TraceOrder, _ turn: inout Turn) { monitoring.watches.watch(order, view, &turn) }
 
-    /// Stops reporting for the traces that were not renewed in time.
+    /// Stops sending events to each trace that has not repeated its ``TraceOrder`` in time.
     func endExpiredOrders(_ turn: inout Turn) { monitoring.watches.endExpiredOrders(&turn) }
 
     /// Remembers that a subscription was refused, and reports it to traces.

@@ -34,7 +34,7 @@ extension TopicNames {
     /// At most 3 existing names that are similar to `name`.
     func near(_ name: TopicName) -> [TopicName] {
         var (found, seen): ([TopicName], Int) = ([], 0)
-        // Start the search at the names with the same first letter, because typos rarely affect it.
+        // Typos in the first letter are rare, so start the search at the names that begin with the same letter.
         let start = String(name.text.prefix(1))
         forEach(from: start.isEmpty ? "" : start) { other in
             if TopicName.areNear(other.text, name.text) { found.append(other) }

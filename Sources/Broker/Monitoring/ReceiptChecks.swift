@@ -2,8 +2,8 @@ import Model
 
 /// What a node knows about a connection's output.
 package struct OutputState: Equatable, Sendable {
-    /// The number of bytes that the client has not received yet: those queued on this node, and those that TCP has sent
-    /// but are not yet acknowledged.
+    /// The number of bytes that the client is not yet known to have received. This counts the bytes queued on this
+    /// node, and the bytes that were sent but have no TCP acknowledgement yet.
     package let waitingBytes: UInt64
     /// When the client last sent data, or nil if unknown. Some clients, such as those using server-sent events, never
     /// send data. For them, this is the time of the last TCP ACK.
@@ -21,13 +21,13 @@ package struct OutputState: Equatable, Sendable {
 /// A successful write proves little: a hung client still accepts bytes until the socket buffers are full. So the node
 /// sends a ping after the message. Clients read frames in order, so the pong proves that the message was read.
 struct ReceiptChecks {
-    /// The maximum number of trace events that can wait for a client's pong. Beyond this limit, events are reported
+    /// The maximum number of trace events that can wait for a client to answer a ping. The node reports further events
     /// without checking that the client has read the message.
     static let limit = 1_000
     /// How long a client has to answer before it is reported as not reading.
     static let timeout: Duration = .seconds(1)
 
-    /// A trace event whose outcome depends on whether the client is reading.
+    /// A trace event that waits until the node knows whether the client has read the message.
     struct Check {
         let trace: TraceID
         var event: TraceEvent

@@ -17,8 +17,8 @@ struct RefusedSubscriptions {
     private var entries: [RefusedSubscription] = []
     /// The index of the oldest entry when the buffer is full.
     private var oldest = 0
-    /// The number of stored refusals for each connection. It avoids searching `entries` for a connection that has none,
-    /// which is the common case.
+    /// The number of stored refusals for each connection. Most connections have none, and for those there is no need to
+    /// search `entries`.
     private var counts: [ConnectionID: Int] = [:]
 
     mutating func append(_ entry: RefusedSubscription) {

@@ -16,7 +16,7 @@ struct Trace {
     let connection: ConnectionID
     let reference: RequestReference
     let command: Command.Trace
-    /// When the trace stops waiting for answers.
+    /// When the trace stops waiting for the queried nodes to answer.
     let answersDue: MonotonicTime
     /// For each queried node: how many event loops it has, and which of them have answered.
     var answers: [NodeID: (loops: Int, answered: Set<Int>)] = [:]
@@ -28,7 +28,7 @@ struct Trace {
     var hasFoundUser = false
     /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
-    /// The unreachable nodes for which the operator has already been shown a list of last known users.
+    /// The unreachable nodes whose last known users were already reported to the operator.
     var describedNodes: Set<NodeID> = []
     /// The subscribers that were reported, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]
@@ -70,8 +70,8 @@ struct Trace {
         return true
     }
 
-    /// Prevents the timeout from reporting a message as missing at `node`. Call this if the message has already been
-    /// reported as missing there.
+    /// Call this after reporting that a message is missing at `node`. It prevents a second report when the timeout
+    /// expires.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)

@@ -18,8 +18,8 @@ extension ByteWriter {
         varint(UInt64(report.loops))
         varint(UInt64(report.events.count))
         for event in report.events { self.event(event) }
-        // The next section holds the events' `since` and `waitingBytes`. It is omitted if no event has either value, so
-        // that older builds can still decode the report.
+        // Append the fields `since` and `waitingBytes` of the events that have them. Older builds cannot decode this
+        // section, so omit it if it would be empty.
         let waiting = report.events.enumerated().filter { $1.since != nil || $1.waitingBytes > 0 }
         guard !waiting.isEmpty else { return }
         varint(UInt64(waiting.count))

@@ -67,7 +67,7 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// The client's connection. Nil if the publisher's details come from a message rather than from a live session.
+        /// Where the client is connected. Nil if the client is known only as the publisher of a message.
         package var location: Location?
 
         /// Identifies a connection within its node, and says which protocol the connection uses.
@@ -138,16 +138,17 @@ package struct TraceSubject: Equatable, Sendable {
     /// Whether messages of this topic can be part of the trace.
     func includes(_ topic: TopicName) -> Bool { self.topic?.matches(topic) ?? true }
 
-    /// Whether the trace shows who published a message and which nodes it reaches.
+    /// Whether the trace shows who published a message, and which nodes the message reaches.
     func showsOrigin(of publisher: String) -> Bool { topic != nil || publisher == user }
 
-    /// Whether the trace shows the outcome for all subscribers, and not only for the traced user.
+    /// Whether the trace shows what happened to this publisher's message at every subscriber. If false, it shows only
+    /// what happened at the traced user.
     func showsAllSubscribers(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
 }
 
 /// Identifies a trace. The event loop that serves the operator's connection assigns `number`.
 package struct TraceID: Hashable, Sendable {
-    /// The id and epoch of the operator's node.
+    /// The id and epoch of the node to which the operator is connected.
     package let origin: Origin
     package let loop: Int
     package let number: UInt64
@@ -166,7 +167,7 @@ package struct TraceOrder: Equatable, Sendable {
     package let subject: TraceSubject
     /// Whether the loop must report the current state of the subscribers.
     package var explains: Bool
-    /// Whether the loop must report messages from now on. If both `explains` and `follows` are false, the trace ends.
+    /// Whether the loop must report messages from now on. If this flag and `explains` are both false, the trace ends.
     package var follows: Bool
     /// Whether the receiving loop must forward this request to the other loops of its node.
     package var isForNode: Bool
@@ -188,8 +189,10 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// Nonzero only in the last report that answers a request with ``TraceOrder/explains``. The value is the number of
-    /// event loops on the reporting node, which tells the receiver how many answers to expect.
+    /// The number of event loops on the reporting node, or 0.
+    ///
+    /// When ``TraceOrder/explains`` is true, every loop must answer, so the receiver needs to know how many loops there
+    /// are. Only the last report of each answer has the number.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

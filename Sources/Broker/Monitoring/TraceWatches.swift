@@ -51,12 +51,12 @@ package struct TraceWatches {
     /// Whether any trace covers the messages of a topic.
     package func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
 
-    /// The earliest time at which a trace expires if no new ``TraceOrder`` renews it.
+    /// When the next trace will expire, unless a ``TraceOrder`` renews it.
     private var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
     // MARK: Orders
 
-    /// Starts, renews or ends this loop's reporting for a trace, as `order` requests.
+    /// Carries out an order to start, renew or end a trace on this loop.
     private mutating func apply(_ order: TraceOrder, at now: Now) {
         let index = watches.firstIndex { $0.id == order.id }
         if let index, order.follows {
@@ -76,7 +76,7 @@ package struct TraceWatches {
         return false
     }
 
-    /// Handles a request to report events for a trace. If `order.explains` is true, also reports whether the topic's
+    /// Starts or continues to send events for a trace. If `order.explains` is true, also reports whether the topic's
     /// subscribers currently receive its messages.
     package mutating func watch(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         if order.isForNode {
@@ -94,7 +94,7 @@ package struct TraceWatches {
         if order.explains { explain(order, loop, &turn) }
     }
 
-    /// Stops reporting for the traces that were not renewed in time.
+    /// Ends the traces that were not renewed in time. This loop sends no more reports about them.
     package mutating func endExpiredOrders(_ turn: inout Turn) {
         let now = turn.now.monotonic
         watches.removeAll { $0.end <= now }
@@ -103,8 +103,10 @@ package struct TraceWatches {
 
     // MARK: Current state
 
-    /// Reports the current state of a topic's subscribers, or of a user. Clients that appear to be receiving messages
-    /// are pinged first, to confirm that they are reading. They are reported after the pong or a timeout.
+    /// Reports the current state of a topic's subscribers, or of a user.
+    ///
+    /// If a client seems to be receiving messages, the node first pings it to check that it really reads them. The
+    /// client is reported when its pong arrives, or after a timeout.
     private mutating func explain(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -176,7 +178,7 @@ package struct TraceWatches {
         }
     }
 
-    /// Reports who was connected to nodes that cannot be reached now.
+    /// For each unreachable node, reports which users were last known to be connected to it.
     private func formerUsers(for subject: TraceSubject, _ peers: Peers, at now: Now) -> [TraceEvent] {
         users.nodes.filter { !peers.reaches($0) }.compactMap { node in
             var event = location.event(.node, at: peers.lostSince[node] ?? now.wall, nil)
@@ -212,8 +214,9 @@ package struct TraceWatches {
 
     // MARK: Receipts
 
-    /// Pings clients to check that they have read their messages. Measures the queued output of clients that do not
-    /// answer in time.
+    /// Checks whether clients have read the traced messages. Pings each client, because its pong proves that it has
+    /// read what was sent before the ping. If a client does not answer in time, measures how much output is queued for
+    /// that client.
     package mutating func receiptsAreDue(_ turn: inout Turn) {
         for connection in receipts.unpinged {
             let number = turn.nextNumber()
@@ -275,8 +278,8 @@ package struct TraceWatches {
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Sends the results of `checks` (whether each client is reading) to the traces that asked for them. If these are
-    /// the last checks that a trace is waiting for, the report is marked as complete.
+    /// Each check tests whether a client is reading its messages. This method sends the results to the traces that
+    /// asked for them. If a trace has no more checks to wait for, its report is marked as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -301,8 +304,8 @@ package struct TraceWatches {
             let check = ReceiptChecks.Check(trace: watches[index].id, event: event, startTime: turn.now.monotonic)
             _ = receipts.append(check, of: connection)
         }
-        // Schedule the ping instead of sending it now. The ping must come after the message, and the message is written
-        // only at the end of this iteration of the event loop.
+        // A ping checks whether the client has read the message, so the ping must be sent after the message. But the
+        // message is written only at the end of this iteration of the event loop. So schedule the ping for later.
         if receipts.count > before { turn.schedule(.receipts, at: turn.now.monotonic) }
     }
 

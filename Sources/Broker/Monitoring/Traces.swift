@@ -7,7 +7,7 @@ import Model
 package struct Traces {
     /// The maximum number of traces that a loop collects.
     private static let limit = 10
-    /// How often a trace is renewed on the other event loops and checked for missing messages.
+    /// How often this loop renews each trace on the other loops, and checks the trace for missing messages.
     private static let interval: Duration = .seconds(2)
 
     private let location: ShardLocation
@@ -78,8 +78,8 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Renews each trace on the other event loops, and tells the operator about messages that have not reached every
-    /// node. An idle trace sends the operator an empty reply as a keepalive.
+    /// Asks the other event loops to continue each trace. Also tells the operator which messages have not reached every
+    /// node. If a trace has nothing to report, the operator gets an empty reply as a keepalive.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -101,8 +101,8 @@ package struct Traces {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // When tracing a user, delay reporting a failed node until the live nodes have answered. Their answers
-                // show whether the user is connected elsewhere.
+                // If the trace follows a user, do not report a failed node until the live nodes have answered. Their
+                // answers show whether the user is connected to one of them.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, loop, at: turn.now)])
                 }
@@ -143,7 +143,7 @@ package struct Traces {
         return event
     }
 
-    /// Reports the subscribers of a node that can no longer be reached.
+    /// Called when the node `id` can no longer be reached. Returns one trace event for each subscriber on that node.
     private func cutOff(_ id: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) -> [TraceEvent] {
         let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
         return trace.removeClients(of: id).map { client in
@@ -203,7 +203,8 @@ package struct Traces {
             guard let message = event.message, let topic = event.topic,
                 trace.note(message, topic, at: node, now.monotonic), loop.isOnDisk(topic)
             else { return }
-            // A node that is down or unreachable cannot get the message, so report it as missing there immediately.
+            // A node that is down or unreachable cannot get the message. Report at once that the message is missing on
+            // that node.
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
                 trace.excuse(id, from: message)
                 trace.append([missing(message, topic, at: member, now)])
@@ -212,14 +213,14 @@ package struct Traces {
         }
     }
 
-    /// Handles an event that says who was connected to an unreachable node. Returns true if the event should be hidden
-    /// from the operator.
+    /// Handles an event that says which users `node` had before it became unreachable. Returns true if the operator
+    /// should not see the event.
     private func noteFormerUsers(_ event: TraceEvent, of node: NodeID, _ trace: inout Trace) -> Bool {
         if event.kind == .closed {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Every live node sends its own list of the lost node's users. Show only the first list.
+        // Every live node reports which users the unreachable node had. Show only the first report.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 
@@ -263,8 +264,8 @@ package struct Traces {
         traces[number] = trace
     }
 
-    /// Reports that the traced user is not connected. For each unreachable node, says whether the user was connected
-    /// there.
+    /// Reports that no reachable node has a connection of the traced user. The report also lists the unreachable nodes,
+    /// and says whether the user was last known to be connected to them.
     private func absence(_ trace: Trace, _ loop: LoopView, at now: Now) -> TraceEvent {
         let subject = trace.command.subject
         var event = TraceEvent(.subscriber, at: now.wall, node: "", topic: subject.topic?.exact)
@@ -303,7 +304,7 @@ package struct Traces {
         }
     }
 
-    /// Sends the queued events to the operator, if the client is ready for them.
+    /// Sends the queued events to the client that started the trace, if that client is ready for them.
     private mutating func sendEvents(of number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
         guard let trace = traces[number] else { return }
         let own = trace.members[location.origin.node]?.name ?? location.origin.node.description

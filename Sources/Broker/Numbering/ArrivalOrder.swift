@@ -10,28 +10,28 @@ import Model
 /// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. A topic with a
 /// single publishing node has one partition, and so needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
-    /// The node's offset in each partition where the recorded order begins.
+    /// How far the node had got in each partition before the first step.
     private var start: Cursor
     private var steps = Deque<Step>()
-    /// The node's offset in each partition where the recorded order ends.
+    /// How far the node had got in each partition after the last step.
     private var end: Cursor
 
-    /// The maximum number of steps. Beyond it, the oldest steps are dropped, and their message numbers can no longer be
-    /// converted to cursors.
+    /// The maximum length of `steps`. When the list gets longer, the oldest entries are dropped. The message numbers in
+    /// those entries can then no longer be converted to cursors.
     package static let stepLimit = 4_096
 
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether this step's position in the order is unknown. This happens when a peer's report of its arrival order
-        /// is lost, and the report covered several partitions. The next report shows which messages arrived in the
-        /// meantime, but not in which order.
+        /// True if this step may be out of order. That happens when one of the peer's reports is lost. The next report
+        /// shows which messages the peer received in the meantime. But if they belong to several partitions, it does
+        /// not show their order.
         let isUnordered: Bool
     }
 
     package init(from heads: Cursor) { (start, end) = (heads, heads) }
 
-    /// An estimate of the memory use, counted in steps and cursor entries rather than in bytes.
+    /// A rough measure of the memory use. It counts the elements of `steps` and the entries of the cursors, not bytes.
     var size: Int { 4 + steps.count + start.entryCount + end.entryCount }
 
     /// Records that a partition's messages up to an offset have arrived.
@@ -39,8 +39,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Extends this order with a later report from the same node. If reports were lost in between, adds steps for the
-    /// messages that they covered.
+    /// Appends a later report from the same node. If an earlier report was lost, `later` starts beyond the end of this
+    /// order. The skipped messages are then added first.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -57,8 +57,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // Drop consecutive `isUnordered` steps together. Dropping only some of them could move `start` to a position
-        // that the node was never at.
+        // When several steps in a row are `isUnordered`, drop all of them or none. Their real order is unknown, so
+        // stopping in the middle could leave `start` at a position that never existed.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)
@@ -68,8 +68,8 @@ package struct ArrivalOrder: Equatable, Sendable {
 
     /// Returns the cursor just after the message with this number, or nil if the number is too old.
     ///
-    /// If part of the arrival order is unknown, the cursor may be too early, but never too late. It is exact if its
-    /// ``Cursor/messageCount`` equals `number`.
+    /// If part of the arrival order is unknown, the cursor may point to an earlier message, but never to a later one.
+    /// To check whether the cursor is exact, compare its ``Cursor/messageCount`` with `number`.
     package func cursor(through number: UInt64) -> Cursor? {
         guard number >= start.messageCount else { return nil }
         guard number < end.messageCount else { return end }

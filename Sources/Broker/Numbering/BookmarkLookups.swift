@@ -1,10 +1,11 @@
 import Model
 
-/// The reads that are waiting for a bookmark to be converted to a cursor. This is needed for bookmarks issued by
-/// another node, or by this node before a restart.
+/// The reads that are waiting for a ``Bookmark`` (a message number) to be converted to a cursor. A read must wait if
+/// the bookmark was issued by another node, or by this node before a restart.
 ///
-/// This node first tries the conversion itself. If the result is not exact, it asks all other nodes. Their cursors may
-/// be too early but never too late, so the most advanced one wins.
+/// This node first tries the conversion itself. If the result is not exact, it asks all other nodes to convert the
+/// bookmark. A node may answer with a cursor that is too early, but never with one that is too late. So this node uses
+/// the most advanced cursor.
 package struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 
@@ -40,7 +41,7 @@ package struct BookmarkLookups {
         ask([location.origin.node], id, lookup, &turn)
     }
 
-    /// Records an answer. Returns the lookup if it is finished.
+    /// Records the cursor that a node has found for a bookmark. Returns the lookup if it is finished.
     package mutating func answered(_ id: RequestID, _ cursor: Cursor?, peers: [NodeID], _ turn: inout Turn) -> Lookup? {
         guard var lookup = lookups[id.number] else { return nil }
         if let cursor, cursor.messageCount >= lookup.cursor?.messageCount ?? 0 { lookup.cursor = cursor }

@@ -30,10 +30,10 @@ package struct NumberedHistory: Sendable {
 
 /// The answer to a ``NumberedHistory``.
 package struct NumberedPage: Sendable {
-    /// The messages that were read. ``TopicPage/number`` is nil if no node could find the position of the request's
-    /// bookmark.
+    /// The messages that were read. ``TopicPage/number`` is nil if the request started at a ``Bookmark`` that no node
+    /// could locate.
     package let page: TopicPage
-    /// A bookmark for the position after the topic's newest message.
+    /// The position just after the topic's newest message.
     package let newest: Bookmark
 
     package init(_ page: TopicPage, newest: Bookmark) {

@@ -103,8 +103,8 @@ final class NumberingHandler {
         }
     }
 
-    /// Converts a bookmark to a cursor. For its own bookmarks, this node reads its log. For a peer's bookmarks, it uses
-    /// the ``ArrivalOrder`` that the peer has reported.
+    /// Converts a bookmark to a cursor. If this node made the bookmark, the conversion uses the local log. If a peer
+    /// made it, the conversion uses the ``ArrivalOrder`` that the peer has reported.
     private func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
         guard issuer.node == context.location.origin.node else {
@@ -140,13 +140,14 @@ final class NumberingHandler {
         readNumbered(history, lookup.reference, sessionIndex, &turn)
     }
 
-    /// Schedules the periodic reports that keep peers from forgetting this node's message order.
+    /// Schedules the next reports to the peers. A report says in which order a topic's messages arrived on this node.
+    /// Peers forget that order unless it is reported regularly.
     func renewReports(_ turn: inout Turn) { reports.renew(&turn) }
 
     /// Ends a bookmark lookup that has taken too long.
     func lookupIsDue(_ number: UInt64, _ turn: inout Turn) { continueRead(after: lookups.remove(number, &turn), &turn) }
 
-    /// Answers another loop's bookmark lookup with the result of a read.
+    /// Another event loop has asked where a bookmark points, and the log has now been read. Sends that loop the answer.
     func bookmarkRead(_ result: Result<TopicPage, Refusal>, for lookup: RequestID, _ turn: inout Turn) {
         guard case .success(let page) = result, page.number != nil else { return sendLocation(nil, to: lookup, &turn) }
         sendLocation(page.cursor, to: lookup, &turn)

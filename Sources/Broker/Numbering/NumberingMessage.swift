@@ -6,8 +6,8 @@ package enum NumberingMessage: Sendable {
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers `locate`. The cursor is at or before the bookmark's position, or nil if the node cannot convert the
-    /// bookmark.
+    /// Answers `locate` with a cursor. The cursor may point before the bookmark, but never after it. It is nil if the
+    /// node cannot find a cursor for the bookmark.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

@@ -1,7 +1,7 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives a topic's messages. They need the order to convert this
-/// node's ``Bookmark``s to cursors. Only topics with numbered messages are reported.
+/// Tells the other nodes in which order this loop receives a topic's messages. With this order, another node can
+/// convert a ``Bookmark`` from this node to a cursor. The loop does this only for topics whose messages are numbered.
 package struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
@@ -10,10 +10,11 @@ package struct OrderReports {
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports to the other nodes. A short pause means fewer duplicates after a failover,
-    /// because clients that resume on another node may receive all unreported messages again.
+    /// The minimum time between two reports to the other nodes. It is short to limit duplicates: if this node fails,
+    /// its clients resume on another node, and may receive every message again that was not reported yet.
     private static let pause = Duration.milliseconds(5)
-    /// How often an idle topic with subscribers is reported, so that peers do not forget its message order.
+    /// How often this node sends a report for a topic that has subscribers but no new messages. Without these reports,
+    /// the peers would forget the order of the topic's messages.
     static let renewalInterval = Duration.seconds(300)
 
     package init() {}
@@ -42,7 +43,8 @@ package struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the pending reports, plus up to `limit` periodic reports that keep peers from forgetting a topic.
+    /// Sends the pending reports. Also reports up to `limit` topics again, so that peers do not forget their message
+    /// order.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -67,7 +69,7 @@ package struct OrderReports {
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
 /// eventually dropped.
 package struct PeerOrders {
-    /// The arrival orders, keyed by topic and node, and then by event loop.
+    /// The outer key is a topic and the node that sent the report. The inner key is an event loop of that node.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
     private var newerSize = 0
@@ -98,7 +100,8 @@ package struct PeerOrders {
         newer[key, default: [:]][loop] = order
     }
 
-    /// Returns a cursor that is guaranteed to be at or before the bookmark; nil if none is known.
+    /// Converts a bookmark to a cursor; nil if no suitable cursor is known. The cursor may point to an earlier message
+    /// than the bookmark, but never to a later one.
     package func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
         let key = Key(topic: topic, issuer: bookmark.issuer)
         let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }

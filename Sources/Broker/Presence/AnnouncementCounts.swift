@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry belongs to a holder, such as a connection. If a connection logs in as a different user, its entries count
-/// for the old user until the connection adds another entry. From then on, all of them count for the new user.
+/// Each entry belongs to a holder, such as a connection. All entries of a holder are counted under one user. If a
+/// connection logs in as a different user, its entries move to the new user only when it adds another entry.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]

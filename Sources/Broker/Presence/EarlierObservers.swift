@@ -17,7 +17,8 @@ struct EarlierObservers {
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }
 
-    /// Whether a connection has been observing the topic since `generation` or earlier.
+    /// Whether a connection was already observing this generation of the topic, or an earlier one, when the topic was
+    /// deleted.
     func contains(_ connection: ConnectionID, of name: TopicName, generation: UInt32) -> Bool {
         generations[name]?[connection].map { $0 <= generation } ?? false
     }

@@ -1,11 +1,12 @@
 import Model
 
 /// Counts each topic's subscriptions across the cluster. Only subscriptions with the option `counted` are included.
-/// Connections on this event loop can observe a topic's count or its users, and this type sends them the updates. See
-/// ``OccupancyOptions``.
 ///
-/// Loops share their counts through presence: a loop announces one entry per topic, which holds its number of
-/// subscribers.
+/// A client can ask to be told when a topic's count or list of users changes (``OccupancyOptions``). This type sends
+/// those updates to the clients of one event loop.
+///
+/// The loops share their counts as presence entries. For each topic, a loop announces one entry with the number of
+/// subscribers on that loop.
 package struct Occupancy {
     /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
     /// per topic. A subscription that would exceed this limit is refused.
@@ -29,7 +30,8 @@ package struct Occupancy {
     private var countObservers: [TopicName: ConnectionList] = [:]
     /// The topics whose subscriber count is waiting to be reported after a delay.
     private var delayed: Set<TopicName> = []
-    /// The topics whose subscriber count is waiting for the rate limit. Each of them has observers.
+    /// The topics whose new subscriber count has not been sent yet because of the rate limit. Each of these topics has
+    /// observers.
     private var unreported: PacedQueue<TopicName>
     private var userObservers: [TopicName: ConnectionList] = [:]
     /// The connections to notify when a topic gets its first subscriber or loses its last one.
@@ -53,8 +55,8 @@ package struct Occupancy {
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)
         else { return nil }
-        // Clients with few subscriptions may exceed the limit a little. A client is identified by its IP address here,
-        // because subscribers of ordinary topics can be anonymous.
+        // A client with few subscriptions may go a little over `limit`. Subscriptions are counted per IP address, not
+        // per user, because subscribers of ordinary topics can be anonymous.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return total < limit + extra ? nil : .presenceLimit(limit)
     }
@@ -66,9 +68,9 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // Clients must learn that a topic has a subscriber before they see a member join it. Joins are announced at
-        // once, and a subscriber with `observesUsers` may be about to join. For such a subscriber, announce the count
-        // at once too.
+        // Clients must see the subscriber count rise before they see that subscriber join as a member. A subscriber
+        // with `observesUsers` may be about to join, and joins are announced without delay. So announce the new count
+        // without delay too.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
@@ -92,7 +94,8 @@ package struct Occupancy {
         }
     }
 
-    /// Announces the next batch of the counts that the rate limit has delayed.
+    /// The rate limit can delay the announcement of subscriber counts. This method announces the next batch of delayed
+    /// counts.
     mutating func announceWaiting(ofSystemTopics isSystem: Bool, _ turn: inout Turn) {
         if isSystem { ownCounts.system.announceWaiting(&turn) } else { ownCounts.ordinary.announceWaiting(&turn) }
     }
@@ -133,7 +136,7 @@ package struct Occupancy {
         if countObservers[name] != nil, unreported.admit(name, &turn) { sendCount(of: name, &turn) }
     }
 
-    /// Sends the next batch of the counts that the rate limit has delayed.
+    /// Sends the next batch of subscriber counts that had to wait because of the rate limit.
     mutating func reportWaitingCounts(_ turn: inout Turn) {
         while let name = unreported.next(&turn) { sendCount(of: name, &turn) }
     }
@@ -148,7 +151,7 @@ package struct Occupancy {
         notify(userObservers(of: event), of: .presence(event), &turn)
     }
 
-    /// The connections that observe a topic's users, if the event adds or removes a user.
+    /// If the event adds or removes a user, returns the connections that watch the topic's list of users.
     func userObservers(of event: PresenceEvent) -> ConnectionList? {
         event.isNewUser || event.departedUser != nil ? userObservers[event.key.scope.topic] : nil
     }

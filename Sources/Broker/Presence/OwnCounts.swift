@@ -2,14 +2,15 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. A new topic that
-/// loses all its subscribers while it waits is dropped from the queue. So clients cannot grow the queue by subscribing
+/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. A topic leaves the
+/// queue if it loses all its subscribers before its first announcement. So clients cannot fill the queue by subscribing
 /// and unsubscribing.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]
     private var waiting: PacedQueue<TopicName>
-    /// The queued topics for which the other nodes hold no subscriber count from this event loop.
+    /// The topics in `waiting` that are new to the other nodes: those nodes have no subscriber count for them from this
+    /// event loop.
     private var unannounced: Set<TopicName> = []
 
     init(_ work: PacedWork, at location: ShardLocation) {
@@ -22,9 +23,9 @@ struct OwnCounts {
 
     func contains(_ name: TopicName) -> Bool { counts[name] != nil }
 
-    /// Changes the count of a topic.
+    /// Adds `difference` to a topic's subscription count.
     ///
-    /// - Parameter isUrgent: whether to announce the count at once, regardless of the rate.
+    /// - Parameter isUrgent: whether to ignore the rate limit and announce the new count at once.
     mutating func add(_ difference: Int, to name: TopicName, isUrgent: Bool, _ turn: inout Turn) {
         let isNew = counts[name] == nil && !waiting.contains(name)
         let count = counts[name, default: 0] + difference
@@ -39,7 +40,7 @@ struct OwnCounts {
         }
     }
 
-    /// Announces the next batch of waiting counts.
+    /// Announces the subscriber counts of the next topics in the queue.
     mutating func announceWaiting(_ turn: inout Turn) {
         var names: [TopicName] = []
         while let name = waiting.next(&turn) { names.append(name) }

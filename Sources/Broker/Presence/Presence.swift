@@ -1,7 +1,7 @@
 import Model
 
-/// Tracks which of an event loop's connections are present or typing in a topic, and which connections observe these
-/// events. Subscriptions that only add to a topic's subscriber count are tracked by ``Occupancy``.
+/// Tracks which connections of an event loop are present in a topic or typing there. Also tracks the observers: the
+/// connections that want to be told about this. Subscriber counts are tracked separately, by ``Occupancy``.
 ///
 /// A topic member is a connection that has subscribed with presence. When a member joins, leaves or changes, its loop
 /// does not notify the observers directly. The loop announces the change to all loops, including itself. Each loop
@@ -26,14 +26,16 @@ package struct Presence {
     /// The connections whose users are typing.
     private var typists: [ConnectionID: Typist] = [:]
     private var typistsOfTopics: [TopicName: ConnectionList] = [:]
-    /// The rate limiter of each open connection that has typed.
+    /// Limits how often each connection can start a typing indicator. A connection has an entry from its first
+    /// indicator until it closes.
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
     /// The "member has left" announcements that the rate limit has delayed.
     ///
-    /// Until a departure is announced, the other event loops still list the member. To keep their lists from growing,
-    /// each new join releases one departure from this queue at once.
+    /// Until a departure is announced, the other event loops still list the member. Their lists would keep growing if
+    /// joins were announced faster than departures. So whenever a member joins, this loop also announces one of the
+    /// delayed departures.
     private var departures: Departures
     private var occupancy: Occupancy
 
@@ -60,7 +62,7 @@ package struct Presence {
 
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
-    /// - Parameter announced: how many presence entries this event loop already uses out of its limit.
+    /// - Parameter announced: the number of presence entries that already count towards this event loop's limit.
     package func refusal(
         of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
@@ -75,10 +77,11 @@ package struct Presence {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
-    /// Applies the presence options of a subscription that has just become active. If it replaces a subscription to the
-    /// same filter, `before` holds the old options.
+    /// Applies the presence options of a subscription that has just become active.
     ///
-    /// - Parameter generation: the generation of the topic; nil if the topic does not exist yet.
+    /// - Parameters:
+    ///   - before: the previous options, if the client was already subscribed to the same filter.
+    ///   - generation: the generation of the topic; nil if the topic does not exist yet.
     package mutating func subscribed(
         _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
         _ participant: Participant, generation: UInt32?, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
@@ -92,9 +95,9 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // Each join releases one delayed "member has left" announcement, so that the queue stays bounded. If this
-        // connection has one queued for the topic, release that one, because it must precede the join. Otherwise,
-        // release the oldest.
+        // "Member has left" announcements wait in a queue. To keep the queue bounded, send one of them for each join.
+        // If this connection's own announcement for the topic is waiting, send that one, because it must come before
+        // the join. Otherwise, send the oldest.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -162,8 +165,8 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Applies the rate limit when a connection logs in as another user. The login counts as one presence change in
-    /// each topic where the connection is a member. Returns false if a limit is reached.
+    /// Call this when a connection logs in as another user. The login counts as one presence change in each topic where
+    /// the connection is a member. Returns false if that exceeds the rate limit for presence changes.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         let names = members[participant.connection]?.keys.sorted() ?? []
         return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
@@ -202,7 +205,8 @@ package struct Presence {
         announce(name, entry, participant, &turn)
     }
 
-    /// Reports an event of a deleted topic, but only to the connections that observed the topic before its deletion.
+    /// Reports a presence change in a topic that has been deleted. Only connections that observed the topic before its
+    /// deletion are told.
     func formerMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let generation = event.entry.generation else { return }
         let name = event.key.scope.topic
@@ -213,8 +217,8 @@ package struct Presence {
         }
     }
 
-    /// Tells the observers that a topic member on any node has joined, left or changed its state. In a topic with many
-    /// members, the observers instead get just the new number of members, after a delay.
+    /// Tells a topic's observers that a member has joined, left or changed its state. The member can be on any node. If
+    /// the topic has many members, the observers get only the new member count, after a delay.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         notifyObservers(of: event, &turn)
         occupancy.memberChanged(event, &turn)
@@ -258,8 +262,8 @@ package struct Presence {
         return refusal(of: task.filter, task.presence, task.connection, announced: announced)
     }
 
-    /// Counts one change towards the presence rate limit when a client ends or replaces a subscription. Does nothing if
-    /// other clients cannot see the subscription.
+    /// Called when a client ends or replaces a subscription. This counts towards the client's rate limit for presence
+    /// changes, unless the subscription was invisible to other clients.
     mutating func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) {
@@ -299,8 +303,8 @@ package struct Presence {
         occupancy.change(name, of: connection, at: address, from: old, to: new, &turn)
     }
 
-    /// Sets the topics whose subscriber counts a connection watches, replacing its previous list. Sends the current
-    /// counts to the connection.
+    /// Subscribes a connection to the subscriber counts of the topics in `names`, and sends it the current counts.
+    /// `names` replaces the list from any earlier call.
     package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         occupancy.watch(names, for: connection, &turn)
     }
@@ -321,7 +325,7 @@ package struct Presence {
 
     /// Records that the user is typing. Announces it unless the user was already typing in this topic.
     ///
-    /// - Returns: false if the user is typing in too many topics, or starts too often.
+    /// - Returns: false if the user is typing in too many topics, or has started typing too often in a short time.
     package mutating func startTyping(
         _ name: TopicName, generation: UInt32, _ state: [UInt8], _ participant: Participant, _ turn: inout Turn
     ) -> Bool {

@@ -17,7 +17,7 @@ final class PresenceHandler {
     /// The presence entries that this loop has announced.
     var announcements: AnnouncementCounts<ConnectionID> { presence.counts }
 
-    /// The number of counted subscriptions to each topic, across all nodes.
+    /// For each topic, how many subscriptions have the option ``OccupancyOptions/counted``, across all nodes.
     var subscriberCounts: [TopicName: Int] { presence.subscriberCounts }
 
     /// Checks the presence limits for a subscription that other clients can see, just before it becomes active. Returns
@@ -107,8 +107,8 @@ final class PresenceHandler {
         context.sessions[sessionIndex].completeDeferredReply()
         context.sessions[sessionIndex].reads.readEnded()
         let checked = authorizer.permitted(result, of: name, generation: nil, sessionIndex, &turn)
-        // `checked` is a refusal if the topic does not exist. Ignore it if the session is subscribed and waiting for
-        // the topic to be created: such a session may list the members.
+        // A session can subscribe to a topic that does not exist yet, and may then list the members. `checked` would
+        // refuse that request because the topic is missing, so use `result` for such a session.
         switch authorizer.isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list):
             let current = list.limited(to: context.topics[name]?.definition.generation)
@@ -146,7 +146,7 @@ final class PresenceHandler {
             filter, options, before: before, participant, generation: generation, channel: channel, &turn)
     }
 
-    /// Announces the next batch of the departures that the rate limit has delayed.
+    /// Announces the next batch of members that have left. The rate limit delayed these announcements.
     func announceWaitingDepartures(_ turn: inout Turn) { presence.announceWaitingDepartures(&turn) }
 
     /// Changes the state that a member shows to others.
@@ -155,7 +155,8 @@ final class PresenceHandler {
         _ turn: inout Turn
     ) { presence.setState(name, state, reference, participant, &turn) }
 
-    /// Applies the rate limit when a connection logs in as another user.
+    /// Call this when a connection logs in as another user. The login counts as a presence change. Returns false if the
+    /// connection exceeds the rate limit for such changes.
     func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         presence.chargeUserChange(of: participant, at: now)
     }
@@ -165,17 +166,18 @@ final class PresenceHandler {
         presence.userChanged(participant, from: previous, &turn)
     }
 
-    /// Keeps a subscription's presence when its topic is deleted.
+    /// Called when a topic is deleted, for each subscription that waits for the topic to be created again. The
+    /// subscriber remains a member or an observer in the meantime.
     func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         presence.retainAfterDeletion(of: topic, participant, &turn)
     }
 
-    /// Records which generation of a topic a member belongs to.
+    /// Assigns a member to a generation of a topic. A topic gets a new generation when it is deleted and created again.
     func moveMember(_ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn) {
         presence.moveMember(participant, of: name, to: generation, &turn)
     }
 
-    /// Sends the member count of a topic that has too many members to report individually.
+    /// Sends a topic's member count. Used when the topic has too many members to report each one.
     func countIsDue(_ name: TopicName, _ turn: inout Turn) { presence.countIsDue(name, &turn) }
 
     /// Counts one change towards the presence rate limit when a client ends or replaces a subscription.
@@ -228,7 +230,8 @@ final class PresenceHandler {
         presence.typingIsDue(connection, name, &turn)
     }
 
-    /// Clears all typing indicators in a deleted topic, and sends its queued "member has left" announcements at once.
+    /// Handles the deletion of a topic. Clears the topic's typing indicators, and sends any queued "member has left"
+    /// announcements for the topic at once.
     func topicEnded(_ name: TopicName, _ turn: inout Turn) { presence.topicEnded(name, &turn) }
 
     /// Sends a topic's queued "member has left" announcements at once, regardless of the rate limit.

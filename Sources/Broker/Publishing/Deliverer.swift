@@ -46,7 +46,8 @@ final class Deliverer: RecordDeliverer {
     /// Whether anybody on this loop waits for new messages.
     var hasReceivers: Bool { context.topics.hasFollowers || inspectsAllMessages }
 
-    /// Whether a queue group, a consumer or a trace may need a message even if its topic has no subscribers.
+    /// Whether every message must be inspected, even in topics without subscribers. A queue group, a consumer or a
+    /// trace may need such a message.
     private var inspectsAllMessages: Bool { !groups.isEmpty || consumers.hasFilters || monitoring.isTracing }
 
     /// Takes all records from the mailbox, and delivers as many as the work limit of one step allows. Some records may
@@ -56,8 +57,9 @@ final class Deliverer: RecordDeliverer {
     /// itself.
     func deliverPending(_ turn: inout Turn) { if !isBehind { startDelivery(of: context.ledger.drainMailbox(), &turn) } }
 
-    /// Starts to deliver `batch`, and stops at the work limit of one step. `batch` must hold everything that was in the
-    /// mailbox, and `isBehind` must be false.
+    /// Starts to deliver `batch`, and stops when it has done one step's worth of work.
+    ///
+    /// `batch` must contain all records from the mailbox. No other delivery may be in progress (`isBehind`).
     private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
         backlog.fill(with: (batch, false))
         deliverBacklog(upTo: backlog.receiversPerStep, &turn)
@@ -174,8 +176,8 @@ final class Deliverer: RecordDeliverer {
 
     /// Marks a topic's messages as delivered, up to the offsets in `heads`.
     ///
-    /// In-memory topics need this. Other nodes forward such a topic only on demand, so its earlier messages never reach
-    /// this node.
+    /// In-memory topics need this. Other nodes forward their messages only after this node has asked for the topic.
+    /// Messages from before that time never arrive, so this node must not wait for them.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = context.topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {

@@ -10,10 +10,11 @@ import Model
 /// The backlog is refilled only when it is empty, so it never grows larger than a mailbox. For work that must wait
 /// until certain records are delivered, see ``Prerequisite`` and ``WaitingInputs``.
 struct DeliveryBacklog {
-    /// Delivery work is measured in receivers. For each 4 KiB of a message, every receiver counts one extra time.
+    /// Large messages take more work to deliver. For every 4 KiB of a message, each of its receivers is counted once
+    /// more towards `receiversPerStep`.
     static let bytesPerReceiver = 4_096
 
-    /// A step ends when it has served this many receivers. A step never ends in the middle of a record.
+    /// Once a step has delivered to this many receivers, it finishes the current record and then ends.
     let receiversPerStep: Int
     private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.

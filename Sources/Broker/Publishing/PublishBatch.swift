@@ -16,8 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
-        /// The size of this publish in bytes, while it waits for a row deletion. It counts towards the connection's
-        /// limit.
+        /// If the message must wait for a row to be deleted, its size in bytes; otherwise 0. These bytes count towards
+        /// the connection's limit.
         var heldBytes = 0
 
         package init(
@@ -32,8 +32,8 @@ package struct PublishBatch {
         }
     }
 
-    /// Reserves memory for `count` publishes, up to a maximum of 32. Reserving more could be wasteful, because the
-    /// batch ends at the first request that is not a publish.
+    /// Reserves memory for `count` publishes, but for no more than 32. `count` is only an upper bound, and the batch
+    /// may turn out to be much smaller.
     mutating func reserve(forUpTo count: Int) {
         drafts.reserveCapacity(min(count, 32))
         entries.reserveCapacity(min(count, 32))

@@ -69,8 +69,8 @@ final class PublishValidator {
         return nil
     }
 
-    /// Converts a client's publish into a write of one table row. The returned `draft` carries the client's rights on
-    /// the table, because the sequencer checks them later.
+    /// Converts a client's publish request into a change to one table row. The returned `draft` includes the client's
+    /// rights on the table, so that the sequencer can check these rights later.
     func draftRow(_ publish: Command.Publish, _ definition: TopicDefinition, _ principal: Principal) throws(Refusal)
         -> (message: RowMessage, draft: RowDraft)
     {

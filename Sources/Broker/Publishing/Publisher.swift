@@ -1,6 +1,6 @@
 import Model
 
-/// Collects publishes in a batch, passes the batch to the sequencer, and answers the clients.
+/// Collects published messages in a batch, passes the batch to the sequencer, and answers the clients.
 final class Publisher {
     private let context: ShardContext
     private let acknowledger: Acknowledger
@@ -101,7 +101,8 @@ final class Publisher {
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
-        // The reads must see every row written before the deletion, including writes that are not delivered yet.
+        // Look up the last value of each row that is to be deleted. The lookup must see all earlier writes, even those
+        // that have not been delivered yet.
         let last = deliverer.isBehind ? context.ledger.lastSequence : context.topics.deliveredThrough
         for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, &turn) }
     }

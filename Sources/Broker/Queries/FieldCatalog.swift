@@ -13,8 +13,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// It also excludes keys that the JSON reader has altered (see `streamSafe`), because the reader alters only keys
-    /// that are longer than this.
+    /// The JSON reader alters some very long keys (see `streamSafe`). Those keys exceed this limit, so they never enter
+    /// the catalog.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -38,12 +38,12 @@ package struct FieldCatalog: Sendable {
         /// search.
         var isOpen = false
 
-        /// Whether a query may use any name below this path, because the structure of the value is unknown.
+        /// Whether the structure of this value is unknown. If so, a query may ask for any field inside the value.
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 
-    /// The type that all values of a field share. It matters because SQL compares numbers with numbers and text with
-    /// text.
+    /// The type that all values of a field share. It becomes the type of the field's SQL column, which affects how
+    /// SQLite compares values.
     package enum ValueType: Sendable {
         /// Numbers and booleans. SQL treats booleans as 1 and 0.
         case number
@@ -54,8 +54,8 @@ package struct FieldCatalog: Sendable {
     /// The result of looking up a name.
     package enum Finding: Equatable, Sendable {
         case field(FieldPath)
-        /// No message has this field yet, but it could exist: its parent object was always null or empty, or there were
-        /// no messages.
+        /// No message has this field yet, but a later one might. So far, the object that would contain the field was
+        /// always null or empty, or there were no messages at all.
         case possible(FieldPath)
         /// The name matches several fields that differ only in case.
         case several([String])
@@ -114,8 +114,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
-        // Skip the lookup for a key longer than `pathLimit`. The catalog never holds such a key, and hashing it can be
-        // very slow (Unicode combining marks).
+        // Skip the lookup for a key longer than `pathLimit`. The catalog never holds such a key, and hashing it is very
+        // slow if it has many Unicode combining marks.
         if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
         nodes[fieldIndex].members[key] = member
@@ -158,7 +158,7 @@ package struct FieldCatalog: Sendable {
     /// differs only in case, if there is exactly one.
     package func find(_ name: String) -> Finding { find(FieldPath(reading: name).steps[...]) }
 
-    /// Looks up a name that was already split into steps.
+    /// Looks up a field by the parts of its name, such as `a` and `b` for `a.b`.
     package func find(_ steps: ArraySlice<FieldPath.Step>) -> Finding {
         var candidates: [Candidate] = []
         match(steps, at: 0, [], .exact, into: &candidates)
@@ -195,9 +195,9 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A JSON key can contain dots, so `a.b` may be a single key. To limit the work for long names, try only the
-            // numbers of parts that this object's keys really have (`levelCounts`). For example, if its keys have 1 or
-            // 2 parts, try `a` and `a.b` for the name `a.b.c`.
+            // A JSON key can contain dots, so `a.b` may be a single key. Trying every prefix of a long name would be
+            // slow. `levelCounts` says how many parts this object's keys have, so try only prefixes of those lengths.
+            // For example, if the keys have 1 or 2 parts and the name is `a.b.c`, try `a` and `a.b`.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

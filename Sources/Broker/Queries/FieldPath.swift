@@ -5,8 +5,9 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A name that has not appeared in any message yet. In an object, it selects the member with this key, and
-        /// falls back to a case-insensitive match. In an array, the name is used as a numeric index.
+        /// A field name that has not appeared in any message yet. In an object, this step selects the member with
+        /// exactly this key. If there is none, it tries again, ignoring case. In an array, it reads the name as an
+        /// index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -21,8 +21,8 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Whether a live query with grouping, sorting or a limit runs again as new messages arrive. If false, such a query
-    /// ends after its first result.
+    /// Applies to live queries that group, sort or limit their rows. If true, such a query runs again when new messages
+    /// arrive. If false, it ends after its first result.
     package var repeatsAggregates = true
     /// Whether the query was started by a schedule.
     package var isOfSchedule = false
@@ -42,8 +42,9 @@ package struct Query: Sendable {
         case fields
         /// `*` expands to two columns, `_key` and `_value`, which together hold the whole message.
         ///
-        /// Other columns are named after the last part of their path (`b` for `a.b`), or after the function that they
-        /// call. A row that comes from a single message has a ``QueryRow/origin``. Partitions are shown as numbers.
+        /// A column that selects a field is named after the last part of the field's path (`b` for `a.b`). A column
+        /// that calls a function is named after the function. If a row comes from a single message, ``QueryRow/origin``
+        /// identifies that message. Partitions are shown as numbers.
         case messages
     }
 

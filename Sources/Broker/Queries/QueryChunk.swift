@@ -29,9 +29,9 @@ package struct QueryColumn: Sendable, Equatable {
     /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
     /// differently.
     package let role: Role
-    /// The top-level field names that earlier columns already use. If this column has a field with one of these names,
-    /// that field is renamed. Such clashes arise in a `SELECT *` over a join, where several messages are merged into
-    /// one object.
+    /// The top-level field names that earlier columns already use. A `SELECT *` over a join merges several messages
+    /// into one object, so their field names can clash. If a field of this column's message has a name in this set, the
+    /// field is renamed.
     ///
     /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
     package let taken: Set<[UInt8]>
@@ -105,8 +105,8 @@ package struct QueryFigures: Sendable, Equatable {
         package var bytes: UInt64 = 0
         /// The number of messages that are not valid JSON.
         package var unreadable: UInt64 = 0
-        /// The number of messages in the topic. To avoid revealing hidden rows, it is 0 for a table that the user may
-        /// be unable to read in full.
+        /// The number of messages in the topic. It is 0 for a table that might contain rows hidden from the user,
+        /// because the number would reveal those rows.
         package var total: UInt64 = 0
 
         package init(topic: TopicName) {

@@ -22,7 +22,7 @@ final class QueryHandler {
         runQueries(sessionIndex, &turn)
     }
 
-    /// Starts the queries of a session that can run now.
+    /// Starts as many of a session's queued queries as are allowed to run now.
     private func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         while let next = queries.next(for: context.sessions[sessionIndex].connection) {
             runQuery(next.query, next.reference, sessionIndex, &turn)
@@ -30,8 +30,9 @@ final class QueryHandler {
         }
     }
 
-    /// Timer callback that starts a connection's queued queries. It runs when a pause is over, or after
-    /// ``checkQueries(_:_:)`` has ended a running query.
+    /// Starts a connection's queued queries. A timer calls this method in two cases:
+    /// - The connection had to pause after a long SQL statement, and the pause is over.
+    /// - ``checkQueries(_:_:)`` has ended a running query.
     func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
         queries.endPause(of: connection)
         if let sessionIndex = context.sessions.index(of: connection) { runQueries(sessionIndex, &turn) }
@@ -88,7 +89,8 @@ final class QueryHandler {
         return tables
     }
 
-    /// Returns a running query and its session, if the session may still get the query's results.
+    /// Looks up a query and its session. Returns nil if the query has ended, or if the session may no longer see the
+    /// results.
     private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
         // Update this loop's permissions first. Queries read the log directly, so a result can contain messages written
         // after a permission change that the loop has not applied yet.
@@ -160,8 +162,8 @@ final class QueryHandler {
             count += 1
         }
         for query in queries.running(id, of: connection) {
-            // An earlier iteration may have ended this query. Each cancellation starts the next queued query, and that
-            // applies pending permission changes, which can end other queries.
+            // This query may have ended already. Cancelling an earlier query starts the next one in the queue. At that
+            // point, pending permission changes take effect, and they can end other queries.
             guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
@@ -205,8 +207,8 @@ final class QueryHandler {
 }
 
 extension Principal {
-    /// Whether this principal can read every table row that `other` can. Rows grant access to users and groups, so this
-    /// compares the user names and the groups.
+    /// Whether this principal can read every table row that `other` can read. A row lists its readers by user name and
+    /// by group, so only these two are compared.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

@@ -70,15 +70,15 @@ extension SQLParser {
         for (index, table) in found.enumerated() { own[table.scope, default: []].append(index) }
         var visible: [[Int]] = []
         for (number, scope) in scopes.enumerated() {
-            // `visible` already has an entry for the enclosing `SELECT`, because that `SELECT` has a lower number.
+            // An outer `SELECT` comes before its subqueries in `scopes`, so `visible` already has its entry.
             let outer = scope.parent.map { visible[$0] } ?? []
             visible.append(own[number].map { ($0 + outer).sorted() } ?? outer)
         }
         return visible
     }
 
-    /// For each `SELECT`, whether it can use a source other than a topic, such as a subquery. The sources of enclosing
-    /// `SELECT`s count too.
+    /// For each `SELECT`, whether it has a source that is not a topic, such as a subquery. A nested `SELECT` also has
+    /// the sources of the `SELECT`s around it.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {
@@ -108,8 +108,8 @@ extension SQLParser {
         return names
     }
 
-    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is certain to be a column alias, and not a field. Returns
-    /// false if the same `SELECT` also uses the name outside these clauses, as in `SELECT abs(a) AS a … ORDER BY a`.
+    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is certainly a column alias. If the same `SELECT` also uses
+    /// the name as a field, the result is false. An example is `a` in `SELECT abs(a) AS a … ORDER BY a`.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

@@ -20,7 +20,7 @@ struct SQLParser {
     struct Frame {
         var scope: Int
         var clause: Clause
-        /// Whether the parentheses are part of an expression. An expression cannot define aliases.
+        /// Whether the parser is inside an expression's parentheses. There, a name is never the definition of an alias.
         var isInner = false
         var expectsTable = false
         var mayHaveAlias = false
@@ -392,8 +392,8 @@ struct SQLParser {
         }
     }
 
-    /// Keywords that are skipped because they do not start a clause. A name that follows one of them is not an alias,
-    /// unlike a name after `NULL` or `END`.
+    /// Keywords that the parser skips, because they do not start a clause. A name after one of these keywords is never
+    /// an alias. `NULL` and `END` are not listed, because an alias can follow them.
     static let operators: Set<String> = [
         "ALL", "AND", "ASC", "BETWEEN", "BY", "CASE", "CROSS", "DESC", "ELSE", "ESCAPE", "EXISTS", "FILTER", "FULL",
         "GLOB",

@@ -11,7 +11,7 @@ package struct SQLStatement: Sendable {
         /// The name as written, without quotes.
         package let name: String
         package let alias: String?
-        /// The number of the `SELECT` that contains the table.
+        /// Identifies the `SELECT` that contains the table. A statement with subqueries has several.
         package let scope: Int
     }
 
@@ -51,8 +51,9 @@ package struct SQLStatement: Sendable {
     /// select them by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// Returns the internal column name for an explicitly selected `_key` or `_value`. `SELECT *, _key` returns the key
-    /// twice, and the internal name tells the two columns apart.
+    /// Returns the internal column name for `_key` or `_value` when a query asks for it by name. For example, `SELECT
+    /// *, _key` returns the key twice. The second column gets the internal name `=_key`, so that the two can be told
+    /// apart.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.

@@ -62,7 +62,8 @@ struct LoadBalancer<Member: Assignee> {
 
     private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.address.node) }
 
-    /// Applies `change` to a member. If its load changes, the member goes last among the members with the same load.
+    /// Applies `change` to a member. If this changes the member's load, the member is placed behind the others that
+    /// have the same load.
     mutating func edit(_ session: String, _ change: (inout Member) -> Void) {
         // Copy only these three fields. Holding a copy of the whole member would trigger copy-on-write in `change`.
         guard let before = members[session].map({ (address: $0.address, load: $0.load, isResting: $0.isResting) })

@@ -11,7 +11,7 @@ package enum PeerMessage: Sendable {
     case reply(RequestID, payload: [UInt8], isLast: Bool, from: String)
     /// Reports that the responder has ended the request with an error. The text is the responder's error message.
     case failed(RequestID, String, from: String)
-    /// Reports that a request will get no answer, or no more of it. ``Reason`` says why.
+    /// Reports that a request will get no reply, or no further replies. ``Reason`` says why.
     case unanswered(RequestID, Reason, from: String)
     /// Cancels a request, because nobody is waiting for the answer any more.
     case withdrawn(RequestID, from: ConnectionID, session: String)
@@ -48,8 +48,8 @@ package enum PeerMessage: Sendable {
     /// Determines whether this message is returned to its sender if it cannot be delivered.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // Return only requests that were never sent. A responder may already be processing a sent one, so it must not
-        // be rerouted.
+        // A request goes back to its sender only if it was never sent. Once it is sent, a responder may be processing
+        // it, so it must not go to another responder.
         case .request: .unsent
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
@@ -65,8 +65,9 @@ package enum PeerMessage: Sendable {
 
     /// Whether this message may be queued for a peer even if client traffic has filled the queue.
     ///
-    /// Only messages that revoke rights, or confirm a revocation, may do so. Ordinary clients cannot flood the queue
-    /// with them: instructions come only from admins, and each event loop runs one round of probes at a time.
+    /// This is allowed only for messages that revoke rights or confirm a revocation. Ordinary clients cannot flood the
+    /// queue with them. Only admins can send an `instruction`, and each event loop has at most one round of
+    /// `registryProbe` messages in progress.
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true

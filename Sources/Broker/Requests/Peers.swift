@@ -4,11 +4,12 @@ import Model
 package struct Peers {
     /// The id and current epoch of every other live node, including those that this node cannot reach.
     package private(set) var runs: Set<Origin> = []
-    /// Nodes that count as alive but cannot be reached. Their clients get no requests or queue group messages.
+    /// Nodes that this node cannot reach, but that are not yet considered dead. This node sends no requests or queue
+    /// group messages to their clients.
     private(set) var unreachable = UnreachableNodes()
     /// Nodes that cannot write records to disk.
     private(set) var unwritable: [NodeID] = []
-    /// The replication progress for the records that nodes wrote before they stopped or restarted.
+    /// For node processes that have exited, whether their records are fully replicated.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]
@@ -18,7 +19,7 @@ package struct Peers {
     package struct Change {
         /// Nodes that have become unreachable, sorted.
         let lost: [NodeID]
-        /// Previously unreachable nodes that are reachable again or have left the cluster, sorted.
+        /// Nodes that no longer count as unreachable, sorted. Each is either reachable again, or has left the cluster.
         let recovered: [NodeID]
         let hasEndedRuns: Bool
 

@@ -12,7 +12,7 @@ final class RequestHandler {
         requests = RequestRouter(settings: context.settings, location: context.location)
     }
 
-    /// The responders that this loop has announced.
+    /// Counts the responders (clients that answer requests) that this loop has announced to the cluster.
     var announcements: AnnouncementCounts<ConnectionID> { requests.counts }
 
     func request(
@@ -37,8 +37,8 @@ final class RequestHandler {
     > {
         let principal = context.sessions[sessionIndex].principal
         guard let topic = context.find(name, &turn) else {
-            // Any user may learn that the topic `$query/translate` does not exist. Clients of the SQLatte query
-            // protocol use this to detect that no service translates natural language into SQL.
+            // If `$query/translate` does not exist, tell the user so, whatever the user's rights. SQLatte clients need
+            // this error: it tells them that there is no service to translate natural language into SQL.
             return .failure(
                 name == .translations ? .topicUnknown(name) : authorizer.refusalOfMissing(name, .write, for: principal))
         }
@@ -166,7 +166,7 @@ final class RequestHandler {
         requests.withdrawn(id, from: connection, session: session, context.sessions, &turn)
     }
 
-    /// Handles a part of an answer that did not reach the requester.
+    /// Cancels a request because the requester did not receive part of the answer.
     func replyLost(_ id: RequestID, from session: String, _ turn: inout Turn) {
         requests.replyLost(id, from: session, context.sessions, &turn)
     }

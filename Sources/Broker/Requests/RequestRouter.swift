@@ -9,14 +9,15 @@ import Model
 ///
 /// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
 ///
-/// A request is delivered only if both event loops agree about the topic's permissions. Otherwise, a loop that has
-/// missed a change could let a former reader see the request or the reply. If they disagree, the request pauses. The
-/// requester's loop then checks the requester's permission again, and repeats the request.
+/// The requester's loop and the responder's loop must see the same permissions for the topic. If they do not, one of
+/// them has missed a change, and could show the request or the reply to a user who has lost access. So the request is
+/// not delivered. The requester's loop waits, checks the requester's permission again, and retries.
 package struct RequestRouter {
-    /// The maximum number of replies that may be queued for a congested connection. A limit on payload bytes is not
-    /// enough, because even a one-byte payload needs a frame of hundreds of bytes.
+    /// How many replies may wait for a congested connection. Limiting only their payload bytes is not enough: even a
+    /// reply with a one-byte payload takes up hundreds of bytes.
     private static let unreadReplyLimit = 10_000
-    /// How long a request pauses when the loops disagree about the permissions. The time doubles with each pause.
+    /// How long to wait before retrying a request, if the requester and the responder disagree about the topic's
+    /// permissions. The delay doubles with each retry.
     private static let pauses: (first: Duration, longest: Duration) = (.milliseconds(10), .seconds(1))
 
     private let settings: ShardSettings
@@ -28,7 +29,7 @@ package struct RequestRouter {
     private var responders: [TopicName: LoadBalancer<Responder>] = [:]
     /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
     private var clients: [ConnectionID: Client] = [:]
-    /// Counts the responders that this event loop has announced to the cluster.
+    /// How many responders this event loop has announced to the cluster, in total and per user.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
 
     private struct Client {
@@ -104,7 +105,8 @@ package struct RequestRouter {
 
     /// Sends a request to the best responder that has not declined it.
     ///
-    /// Responders on this node are preferred, then those with the fewest pending requests from this loop.
+    /// Prefers responders on this node, and then the least busy one. To judge how busy a responder is, this loop counts
+    /// the requests that it has sent there and that are still unanswered.
     private mutating func assign(
         _ number: UInt64, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
@@ -128,8 +130,8 @@ package struct RequestRouter {
         }
         responders[existing: request.topic].edit(address.session) { $0.requests.insert(number) }
         requests[existing: number].responder = address
-        // Nodes older than wire version 11 cannot compare permissions. They also announce no topic generation, which is
-        // how this check recognizes them.
+        // Nodes older than wire version 11 cannot compare permissions. Such a node is recognized by its responders:
+        // they are announced without a topic generation.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
@@ -139,7 +141,8 @@ package struct RequestRouter {
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Pauses a request, so that a recent change of permissions has time to reach both event loops.
+    /// Pauses a request because the requester and a responder disagree about the topic's permissions. The pause gives
+    /// their event loops time to learn of the latest change.
     private mutating func pause(_ number: UInt64, _ turn: inout Turn) {
         guard let request = requests[number] else { return }
         let duration = request.lastPause.map { min($0 * 2, Self.pauses.longest) } ?? Self.pauses.first
@@ -154,7 +157,8 @@ package struct RequestRouter {
         requests[number].map { ($0.connection, $0.topic) }
     }
 
-    /// Repeats a request after its pause, or refuses it.
+    /// Tries a paused request again. Refuses the request instead if the requester has lost permission, or if the topic
+    /// was deleted in the meantime.
     ///
     /// - Parameter check: the result of checking the requester's permission again.
     mutating func resume(
@@ -176,7 +180,7 @@ package struct RequestRouter {
         }
     }
 
-    /// Refuses a request whose requester has lost the permission for it, and tells its responder to stop.
+    /// Refuses a pending request because the requester has lost its permission. Also tells the responder to stop.
     mutating func revoke(_ number: UInt64, _ refusal: Refusal, _ sessions: inout Sessions, _ turn: inout Turn) {
         guard let request = requests[number] else { return }
         withdraw(number, request, &turn)

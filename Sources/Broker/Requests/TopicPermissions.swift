@@ -1,10 +1,11 @@
 import Model
 
-/// Identifies the permissions of a topic. Two event loops with equal values give every user the same rights.
+/// Identifies the permissions of a topic. If two event loops have the same `TopicPermissions` for a topic, they agree
+/// on every user's rights.
 package struct TopicPermissions: Equatable, Sendable {
     package let generation: UInt32
-    /// When and where the topic was created. The owner and the groups are set at creation, so equal stamps imply the
-    /// same owner and groups.
+    /// When and where the topic was created. The owner and the groups are set at creation, so comparing `creation` also
+    /// compares them.
     private let creation: Stamp
     private let mask: PermissionMask
 

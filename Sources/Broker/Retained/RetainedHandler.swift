@@ -12,8 +12,8 @@ final class RetainedHandler {
         self.reads = reads
     }
 
-    /// Stores the message as its topic's retained message, if it has the ``RetainedMessage/marker`` header. Returns the
-    /// error if that fails. Writes to a table are never retained, because each row has its own permissions.
+    /// If the message has the ``RetainedMessage/marker`` header, stores a copy as the topic's retained message. Returns
+    /// the error if that fails. A message in a table is never retained, because each row has its own permissions.
     ///
     /// Call this before the message gets its sequence number. The retained copy then precedes the message in the log,
     /// so the copy exists by the time the message is acknowledged or delivered.
@@ -102,8 +102,9 @@ final class RetainedHandler {
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Whether a retained message that a lookup found may still be sent. If a newer message replaced it during the
-    /// lookup, the subscriber receives the newer one live. The old one must not arrive after that.
+    /// Whether a retained message may still be sent to the subscriber. A newer message may have replaced it while the
+    /// node was looking it up. The subscriber then receives the newer message live, and must not get the old one
+    /// afterwards.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = context.topics.index(of: retained.message.topic) else { return false }
         return context.topics[topic].retainedSequence <= retained.row.sequence

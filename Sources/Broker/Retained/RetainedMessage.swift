@@ -43,8 +43,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the `$retained` row for a message. The row replaces the ``marker`` header with a header that holds the
-    /// payload, so the number of headers does not grow.
+    /// Builds the row that stores a message in the table `$retained`. The message's payload goes into a header of the
+    /// row. The ``marker`` header is left out, so the row has no more headers than the message.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)
@@ -82,7 +82,7 @@ package struct RetainedPage: Sendable {
 
 /// The progress of a ``Command/retained(_:after:)`` command, which reads the rows of `$retained` one at a time.
 struct RetainedLookup {
-    /// The maximum number of topics that one page checks.
+    /// The maximum number of topics that are searched for one page of results.
     static let topicLimit = 256
     /// The maximum number of messages in a page.
     static let messageLimit = 32

@@ -54,7 +54,7 @@ package struct Pacing {
         }
     }
 
-    /// Closes a connection that has been over its limit for too long.
+    /// Closes a connection that has exceeded its request rate for too long.
     ///
     /// - Returns: whether it was closed.
     package func limitExcess(_ connection: ConnectionID, _ turn: inout Turn) -> Bool {

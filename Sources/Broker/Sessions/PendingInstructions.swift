@@ -7,17 +7,17 @@ import Model
 struct PendingInstructions {
     /// The requests that wait for their replies, oldest first.
     private var waiting = Deque<(connection: ConnectionID, reference: RequestReference)>()
-    /// The number of requests at the front of `waiting` whose instructions may have been dropped.
+    /// How many of the oldest requests in `waiting` must fail, because their instructions may have been lost.
     private var doubtfulCount = 0
 
-    /// Adds a request whose instruction has just been sent.
+    /// Defers the reply to a request. Call this right after sending the request's ``UserInstruction``.
     mutating func append(_ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn) {
         waiting.append((connection, reference))
         turn.emit(.confirmSending)
     }
 
-    /// Notes that an instruction could not be queued. There is no way to tell which one, so all waiting requests will
-    /// fail.
+    /// Called when an instruction could not be queued for another node. The instruction could belong to any of the
+    /// waiting requests, so all of them will fail.
     mutating func noteLoss() { doubtfulCount = waiting.count }
 
     /// Answers the oldest request.

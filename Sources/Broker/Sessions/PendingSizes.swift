@@ -1,7 +1,7 @@
 import Model
 
-// Estimates of the memory that pending requests use, in bytes. They cover only the data whose size the client controls,
-// and count towards ``ShardSettings/ConnectionSettings/pendingBytes``.
+// Estimates of the memory that pending requests use, in bytes. An estimate includes only the data whose size the client
+// controls. ``ShardSettings/ConnectionSettings/pendingBytes`` limits the total.
 
 extension RequestReference {
     var pendingBytes: Int { id?.count ?? 0 }
@@ -20,13 +20,13 @@ extension [TopicFilter] {
 }
 
 extension ConsumerSubscription.ID {
-    /// The estimated memory of this subscription id, plus about 128 bytes for the result of the subscribe request.
+    /// The estimated memory that this id uses, in bytes. Includes 128 bytes for the result of the subscribe request.
     var pendingBytes: Int { 128 + filter.pendingBytes + (group?.utf8.count ?? 0) }
 }
 
 extension Cursor {
-    /// The estimated memory of the cursor's first 128 entries. Further entries have their own limit,
-    /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+    /// An estimate of how many bytes the cursor's first 128 entries use. Further entries count towards a separate
+    /// limit, ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingBytes: Int { (entryCount - excessEntryCount) * 32 }
 }
 
@@ -39,8 +39,8 @@ extension TopicRead {
 }
 
 extension SubscribeTask {
-    /// The estimated memory of the task, which never changes. The message selector and the cursors of a wildcard
-    /// subscription are not included, because they have their own limits.
+    /// An estimate of the task's memory. The estimate stays the same while the task exists. It leaves out the message
+    /// selector and the cursors of a wildcard subscription, because they have their own limits.
     var pendingBytes: Int {
         var bytes = filter.pendingBytes + reference.pendingBytes
         bytes += channel.identity?.state.count ?? 0

@@ -19,10 +19,10 @@ package struct Session {
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
-    /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
-    /// limit for selectors, which the main session tracks.
+    /// The message filters (selectors) of the session's subscriptions. The size limit for selectors applies to the
+    /// whole connection. The connection's main session tracks the total size.
     var selectors = SelectorStore()
-    /// The connection that this session shares with a main session; nil if this is the main session.
+    /// If this is an additional session on a connection, the id of that connection; nil for a main session.
     let root: ConnectionID?
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
@@ -36,8 +36,8 @@ package struct Session {
     /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
     /// answered. It is reset when `count` reaches 0.
     private var consumerRequests = (count: 0, bytes: 0)
-    /// The number of start positions held by wildcard subscriptions that are being set up, one for each matching topic.
-    /// A position counts twice while it waits to be read from the log. See
+    /// How many start positions this session holds. While a wildcard subscription is being set up, it holds one for
+    /// each matching topic. A position that must still be read from the log counts twice. See
     /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
@@ -89,8 +89,9 @@ package struct Session {
         consumerRequests.bytes += bytes
     }
 
-    /// Records that a consumer request has been answered. Answers come in batches and out of order, so the size of each
-    /// request is not tracked. The byte count is reset when no request is left.
+    /// Notes that a consumer request has been answered. The size of that request is not known here, because the session
+    /// keeps only the total size of the requests. So the total stays the same until all requests are answered, and then
+    /// drops to 0.
     mutating func completeConsumerReply() {
         completeDeferredReply()
         consumerRequests.count -= 1
@@ -117,8 +118,9 @@ package struct Session {
         /// The cursors that the client sent with a wildcard subscription and that cannot be used yet. A cursor stays
         /// here while its topic is unknown to this event loop, or while the session may not read the topic.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The number of entries in this subscription's `since` cursors, not counting the first 128 of each cursor.
-        /// They count towards ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+        /// How many entries of this subscription's `since` cursors count towards the limit
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``. The first 128 entries of each cursor do not
+        /// count.
         var excessEntryCount = 0
 
         /// The number of cursor entries that this subscription adds to the session's total. The total is limited by
@@ -156,7 +158,7 @@ package struct Participant {
     }
 }
 
-/// The progress of a ``Command/listTopics(_:)`` command. The names are checked in several steps.
+/// The progress of a ``Command/listTopics(_:)`` command, which goes through the topic names in several steps.
 struct TopicListing {
     let list: Command.ListTopics
     let reference: RequestReference

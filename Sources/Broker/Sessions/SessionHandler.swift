@@ -1,6 +1,7 @@
 import Model
 
-/// Opens and authenticates sessions, watches their tokens, and passes instructions to a user's sessions.
+/// Opens and authenticates sessions, and handles the expiry of their tokens. Also passes each ``UserInstruction``, such
+/// as an order to disconnect, to the sessions of that user.
 final class SessionHandler {
     private let context: ShardContext
     private let monitoring: MonitoringHandler
@@ -107,8 +108,8 @@ final class SessionHandler {
             return turn.cancel(.token(connection))
         }
         let warning = expiry - context.settings.expiryWarning
-        // A short-lived token may be due for its warning as soon as it arrives. Delay the warning, or a client that
-        // renews its token after each warning would renew in a tight loop.
+        // With a short-lived token, the time for the warning may already have passed. Wait a while anyway. Otherwise a
+        // client that renews its token after each warning would renew in a tight loop.
         let pause: Duration = wasWarned ? min(context.settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }
@@ -133,8 +134,8 @@ final class SessionHandler {
         let (connection, principal) = (
             context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal
         )
-        // An instruction can subscribe a user to any topic, so the sender must be an admin with access to all topics. A
-        // token with a `topics` claim does not qualify.
+        // With a `UserInstruction`, the sender can subscribe a user to any topic. So the sender must be an admin with
+        // access to all topics. An admin whose token has a `topics` claim is refused.
         guard context.access.isAdmin(principal), principal.narrowing == nil else {
             return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
         }

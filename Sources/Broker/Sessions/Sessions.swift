@@ -106,7 +106,8 @@ package struct Sessions {
 
     // MARK: Request rates
 
-    /// Counts a request towards the connection's rate limit. Returns true if this request caused a pause in reading.
+    /// Counts a request towards the connection's rate limit. Returns true if this request made the node pause the
+    /// connection's input.
     package mutating func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) -> Bool {
         pacing.charge(connection, &turn)
     }
@@ -116,7 +117,7 @@ package struct Sessions {
         pacing.holdEnds(connection, &turn)
     }
 
-    /// Closes a connection that has been over its limit for too long. Returns whether it was closed.
+    /// Closes a connection that has exceeded its rate limit for too long. Returns whether the connection was closed.
     package func limitExcess(_ connection: ConnectionID, _ turn: inout Turn) -> Bool {
         pacing.limitExcess(connection, &turn)
     }
@@ -133,7 +134,8 @@ package struct Sessions {
         noteUser(of: session)
     }
 
-    /// The names of as many connected users as fit in a ``UserList``, and the total number of connected users.
+    /// The names of the connected users, and how many users are connected. If the names do not all fit in a
+    /// ``UserList``, some are left out.
     var users: (names: [String], count: Int) {
         var (names, size): ([String], Int) = ([], 0)
         for name in ofUsers.keys.prefix(UserList.limit) {

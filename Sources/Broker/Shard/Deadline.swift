@@ -29,8 +29,8 @@ enum Deadline: Hashable {
     /// A node has been unreachable for too long. The requests that were routed to it now fail.
     case cutOff(NodeID)
     case groups
-    /// A client that is joining a queue group waits for this event loop to process the group's record. It is time to
-    /// check again.
+    /// It is time to check again whether this event loop has processed a queue group's record. A client is waiting for
+    /// that record in order to join the group.
     indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
     /// It is time to check whether delayed messages (``HeldDeliveries``) can now be sent to group members.
     case heldDeliveries
@@ -42,7 +42,7 @@ enum Deadline: Hashable {
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations
-    /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
+    /// It is time to renew each ``TraceOrder``, and to report traced messages that have not reached a node in time.
     case traces
     /// A request for trace events (``TraceOrder``) expires because it was not renewed.
     case traceOrders

@@ -7,26 +7,26 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items, grouped by their rounded expiry time. Empty sets are kept until they expire, so that no second timer
-    /// is started for the same time.
+    /// The items, grouped by their rounded expiry time. Each set has one timer. An empty set is kept until its timer
+    /// fires, so that a new item with the same time can reuse the timer.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
     enum Item: Hashable {
         /// A request of one of this loop's clients, by its number.
         case request(UInt64)
-        /// The pause before a request is sent again, by the request's number.
+        /// The delay before a request is sent again. The value is the request's number.
         case requestPause(UInt64)
         /// A request that a responder has to answer, identified by connection and reply number.
         case openRequest(ConnectionID, UInt64)
-        /// A queue group message that a client of this loop has to acknowledge, by connection and delivery number.
+        /// A queue group message that a client of this loop has to acknowledge. The number identifies the delivery.
         case openDelivery(ConnectionID, UInt64)
         /// A queue group message that this event loop has sent to a member on any node, and that is not yet
         /// acknowledged. The number identifies the delivery.
         case flight(UInt64)
     }
 
-    /// Adds a timeout, and rounds its time up to ``grain``.
+    /// Adds a timeout. Its time is rounded up to a multiple of ``grain``.
     ///
     /// - Returns: the rounded time, for which the caller must set a timer; nil if a timer is already set for that time.
     mutating func insert(_ item: Item, at time: MonotonicTime) -> MonotonicTime? {
@@ -38,7 +38,8 @@ struct Expiries {
 
     mutating func remove(_ item: Item, at time: MonotonicTime) { buckets[Self.rounded(time)]?.remove(item) }
 
-    /// Removes and returns the items that expire at `time`, ordered by number. `time` must come from ``insert(_:at:)``.
+    /// Removes and returns the items that expire at `time`, in a deterministic order. `time` must be a value that
+    /// ``insert(_:at:)`` returned.
     mutating func removeExpired(at time: MonotonicTime) -> [Item] {
         (buckets.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
     }
@@ -50,8 +51,8 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The sort key. Items with the same expiry time never share a key. Only a request's pause and its timeout have the
-    /// same number, and the pause always expires earlier.
+    /// The sort key for items that expire at the same time. A request's pause and its timeout have the same key, but
+    /// the pause always expires earlier. All other keys are unique.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

@@ -4,8 +4,8 @@ import Model
 package enum Latency: Int, CaseIterable, Sendable {
     /// The time from a publish on this node until the message is written to the sockets of live subscribers.
     case ownDelivery
-    /// The time from a publish on another node until the message is written to the sockets of live subscribers on this
-    /// node. It includes the difference between the two nodes' clocks.
+    /// How long a message that was published on another node takes to reach the sockets of live subscribers on this
+    /// node. The time includes any difference between the two nodes' clocks.
     case peerDelivery
     /// From the arrival of a publish to its acknowledgement, for each acknowledgement level.
     case accepted, stored, replicated
@@ -46,8 +46,8 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum number of entries in `pending`. Beyond this, a new measurement is merged into the latest entry of
-    /// its kind, and loses its own start time.
+    /// The maximum number of entries in `pending`. When the list is full, a new measurement gets no entry of its own.
+    /// It shares the latest entry of the same kind, including that entry's start time.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {
@@ -61,7 +61,7 @@ package struct Latencies: Equatable, Sendable {
 
     package subscript(latency: Latency) -> LatencyHistogram { histograms[latency.rawValue] }
 
-    /// Whether there are measurements that ``sent(at:)`` must complete.
+    /// Whether any measurements have started but not finished. ``sent(at:)`` finishes them.
     package var isPending: Bool { !pending.isEmpty }
 
     /// Starts to measure the delivery of a message to `count` subscribers.
@@ -71,7 +71,7 @@ package struct Latencies: Equatable, Sendable {
         note(isOwn ? .ownDelivery : .peerDelivery, startTime, count)
     }
 
-    /// Starts to measure the acknowledgement of a publish that arrived at `startTime`.
+    /// Starts to measure how long it takes to acknowledge a publish. `startTime` is when the publish arrived.
     package mutating func noteAcknowledgement(_ level: Acknowledgement, since startTime: MonotonicTime) {
         switch level {
         case .none: break

@@ -4,20 +4,20 @@ import Model
 package enum PacedWork {
     /// Announcing the subscriber counts of ordinary topics.
     case ordinaryCounts
-    /// Announcing the subscriber counts of system topics. These counts have their own queue, so that anonymous clients
-    /// cannot delay them by subscribing to many ordinary topics.
+    /// Announcing the subscriber counts of system topics. They have a separate queue. Otherwise, anonymous clients
+    /// could delay them by subscribing to many ordinary topics.
     case systemCounts
     /// Announcing that topic members have left.
     case departures
-    /// Telling the other nodes to stop forwarding the topics that this loop's subscribers no longer need.
+    /// Telling the other nodes which topics this loop no longer needs, so that they stop forwarding them.
     case unusedInterests
-    /// Sending subscriber counts to the clients that observe them.
+    /// Telling clients that the subscriber count of a topic has changed.
     case countNotices
 
-    /// The maximum number of announcements of one kind that a node sends per second. They use the same thread as
-    /// replication and have priority over it, so too many of them would delay replication.
+    /// The maximum number of announcements of one kind that a node sends per second. Announcements share a thread with
+    /// replication, and have the higher priority. So too many announcements would delay replication.
     private static let announcementsPerSecond = 20_000
-    /// How many subscriber counts one event loop sends to clients per second.
+    /// How many times per second one event loop may tell a client about a new subscriber count.
     private static let noticesPerSecond = 20_000
 
     func perSecond(loops: Int) -> Int {
@@ -78,7 +78,8 @@ package struct PacedQueue<Element: Hashable> {
     @discardableResult
     package mutating func remove(_ element: Element) -> Bool { waiting.remove(element) }
 
-    /// Takes a token. If there is none, schedules the next batch and returns false.
+    /// Returns whether the rate limit allows one more element now, and if so, counts it. Otherwise, schedules the next
+    /// batch.
     private mutating func acquire(_ turn: inout Turn) -> Bool {
         if bucket.tryAcquire(at: turn.now.monotonic) { return true }
         turn.schedule(.paced(work), at: max(bucket.nextToken, turn.now.monotonic + Self.interval))

@@ -22,8 +22,7 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription whose setup continues once its queue group's record is durable. The id identifies the
-        /// subscription.
+        /// A subscription to a queue group. The subscription cannot start until the group's record is durable.
         case announcement(InterestID)
         /// A consumer that is waiting for its record to become durable.
         case consumerRecord(ConsumerAddress)
@@ -43,9 +42,9 @@ package struct PendingAcknowledgements {
     /// Whether any reply is waiting for a majority of the replicas to sync.
     package var awaitsReplicas: Bool { !replicated.isEmpty }
 
-    /// Defers a reply until its acknowledgement level is reached.
+    /// Holds back a reply until the write at `sequence` is stored or replicated, whichever `level` asks for.
     ///
-    /// - Returns: nil if the reply was queued. If the level is already reached, returns the entry to be sent now.
+    /// - Returns: nil if the reply must wait. Otherwise, returns the reply, and the caller must send it now.
     package mutating func append(
         _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
@@ -86,7 +85,8 @@ package struct PendingAcknowledgements {
         turn.schedule(.acknowledgements, at: earliest)
     }
 
-    /// The progress of one acknowledgement level, and the replies pending at that level.
+    /// The replies that wait for one level of durability, such as `stored` or `replicated`. `through` is the local
+    /// sequence number up to which records have reached that level.
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()

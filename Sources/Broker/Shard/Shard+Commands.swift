@@ -10,11 +10,12 @@ extension Shard {
     /// Processes requests in order. Consecutive publishes get their sequence numbers as one batch.
     ///
     /// - Parameters:
-    ///   - mayStopEarly: whether to stop at the first request that is not ready. A request is not ready if it depends
-    ///     on undelivered records (``Prerequisite``), or if it would add to a backlog of topic changes.
-    ///   - arrival: the node's newest local sequence number, read after the requests arrived. Pass it when you retry
-    ///     requests, so that they do not wait for newer records.
-    /// - Returns: the number of processed requests. It is 0 if the first request is not ready.
+    ///   - mayStopEarly: whether to stop at the first request that must wait. A request must wait if it depends on
+    ///     undelivered records (``Prerequisite``). It must also wait if it may change a topic while too many topic
+    ///     changes are pending.
+    ///   - arrival: the node's newest local sequence number just after the requests arrived. When you retry requests,
+    ///     pass this number so that they do not wait for newer records.
+    /// - Returns: the number of processed requests. It is 0 if the first request must wait.
     @discardableResult package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
         at now: Now, into effects: inout [ShardEffect]
@@ -135,7 +136,8 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliverer.deliverStep(&turn)
-        // Pick up records that arrived in the meantime, because nothing will wake the event loop for them.
+        // Records may have arrived in the mailbox while the shard worked on its backlog. They do not wake the event
+        // loop, so fetch them now.
         if hadBacklog { deliverer.fillBacklog(takingAtMost: count) }
         return true
     }
@@ -190,8 +192,8 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        // Ignore the loss if a node is too old to understand instructions. Such a node has no clients that they apply
-        // to.
+        // Report a lost instruction only if all nodes understand instructions. A node that is too old for them always
+        // causes a loss. That loss is harmless, because instructions do not apply to any client of such a node.
         case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
         case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break

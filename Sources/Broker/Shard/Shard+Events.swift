@@ -218,8 +218,10 @@ extension Shard {
         return groups.pause(&turn)
     }
 
-    /// Discards the will of a connection's consumer. Call this if a request that closes the consumer without its will
-    /// may have to wait. Otherwise, another connection could take the consumer over first and so publish the will.
+    /// Discards the last will of a connection's consumer, so that the will is never published.
+    ///
+    /// Call this as soon as the client asks to close the consumer without publishing the will. That request may be
+    /// postponed. Meanwhile, another connection could take over the consumer, and a takeover publishes the will.
     package func discardWill(of connection: ConnectionID) { consumers[connection]?.isWillDiscarded = true }
 
     /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.

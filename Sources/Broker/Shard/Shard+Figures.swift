@@ -30,8 +30,8 @@ extension Shard {
         return (session.principal.user, session.subscriptions.count + ofConsumer + more)
     }
 
-    /// Returns a connection's user and the approximate memory of all its sessions in bytes, or nil if the connection is
-    /// closed. Messages that are shared with other connections are included.
+    /// Returns a connection's user, and roughly how many bytes the connection's sessions use. A message counts even if
+    /// other connections share it. Returns nil if the connection is closed.
     package func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
         guard let main = context.sessions.index(of: connection) else { return nil }
         var bytes = 0

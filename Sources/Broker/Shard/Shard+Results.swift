@@ -8,8 +8,8 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        // The page may be ahead of live delivery on this event loop. Deliver the waiting records first, so that a
-        // reader that has caught up can switch to live delivery at once.
+        // The page may contain records that this event loop has not yet delivered to its live subscribers. Deliver
+        // those first. A reader that has caught up can then switch to live delivery at once.
         if case .success(let page) = result, page.reached > context.topics.deliveredThrough {
             context.deliverPending(&turn)
         }

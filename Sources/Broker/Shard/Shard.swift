@@ -6,8 +6,8 @@ import Model
 /// A shard makes decisions but does no I/O. Its inputs are requests, new log records, and the results of its own reads.
 /// Its outputs are effects, which the caller must carry out in order. A shard is never shared between threads.
 ///
-/// This class only routes each input to the responsible component. Components are layered: each holds references to the
-/// lower ones that it uses. To call a higher layer, a component uses a small protocol, such as ``RecordDeliverer``.
+/// This class only passes each input to the component that handles it. The components form layers. A component calls
+/// the layers below it directly. It calls a layer above it only through a small protocol, such as ``RecordDeliverer``.
 package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let context: ShardContext
     let consumers: Consumers
@@ -46,9 +46,9 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// - Parameters:
     ///   - location: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
-    ///   - heads: the last offsets of each topic, as of `deliveredThrough`.
-    ///   - deliveredThrough: the local sequence number after which delivery starts. All records up to this number are
-    ///     on disk.
+    ///   - heads: the last offsets of each topic. Only records up to `deliveredThrough` count.
+    ///   - deliveredThrough: a local sequence number. The shard delivers only later records. All records up to this
+    ///     number are on disk.
     ///   - receiversPerStep: limits how much is delivered at a time (see ``DeliveryBacklog``); unlimited by default. If
     ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
     package init(

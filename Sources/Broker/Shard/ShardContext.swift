@@ -10,7 +10,7 @@ protocol RecordDeliverer: AnyObject {
     func deliverAll(_ turn: inout Turn)
 }
 
-/// Adds up the presence entries that the parts of a shard have announced.
+/// Counts the presence entries that a shard has announced.
 protocol AnnouncementCounter: AnyObject {
     /// Returns the total number of presence entries, and how many of them belong to `user`.
     func announcementCounts(of user: String) -> (total: Int, own: Int)
@@ -51,17 +51,18 @@ package final class ShardContext {
         for definition in topics { self.topics.insert(definition, heads: heads[definition.name] ?? Cursor()) }
     }
 
-    /// Connects the context to the higher layers, once they exist. The context does not keep them alive.
+    /// Sets `recordDeliverer` and `announcementCounter`, which are created after the context. The context does not keep
+    /// them alive.
     func connect(to deliverer: any RecordDeliverer, _ counter: any AnnouncementCounter) {
         recordDeliverer = deliverer
         announcementCounter = counter
     }
 
-    /// Whether a record that creates, changes or deletes a topic is waiting for this loop.
+    /// Whether this loop has yet to apply a topic's creation, change or deletion.
     var hasUnappliedTopicChange: Bool { ledger.lastTopicChange > topics.deliveredThrough }
 
-    /// Finds a topic by name. If this loop does not know the topic, it first processes the records in its mailbox,
-    /// because one of them may create the topic.
+    /// Finds a topic by name. If the topic is unknown, the records in this loop's mailbox are processed first, because
+    /// one of them may create the topic.
     func find(_ name: TopicName, _ turn: inout Turn) -> TopicIndex? {
         if let topic = topics.indexWithoutCopying(of: name) { return topic }
         deliverPending(&turn)
@@ -73,8 +74,8 @@ package final class ShardContext {
     /// Call this before checking permissions. Otherwise, a busy loop could still allow access to a topic after another
     /// loop has told a client that the topic is private.
     ///
-    /// If the ``DeliveryBacklog`` is long, some changes may stay unapplied. That is safe, because an input is processed
-    /// only after all changes that arrived before it (``Prerequisite``, ``WaitingInputs``).
+    /// If the ``DeliveryBacklog`` is long, this call may not apply every change. That is safe, because each input waits
+    /// until the loop has applied all earlier changes (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
 
     /// Whether this loop has yet to apply a change that affects the permissions of a topic.
@@ -106,10 +107,11 @@ package final class ShardContext {
             ?? ledger.deletedGeneration(of: name)
     }
 
-    /// Whether this event loop has delivered every message of the closed partitions that `cursor` marks as fully read.
+    /// A cursor can mark a partition as completely read. Returns whether this event loop has delivered all messages of
+    /// every such partition in `cursor`.
     ///
-    /// A node that is new or was offline may still be receiving such messages. It must not send them to the client,
-    /// which has already seen them.
+    /// A node that is new or was offline may still be receiving these messages. The client has already seen them, so
+    /// the node must not send them again.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }
@@ -129,7 +131,7 @@ package final class ShardContext {
         for node in [location.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
     }
 
-    /// On the first event loop, passes a message on to the node's other loops.
+    /// Passes a message from loop 0 to the node's other event loops. Does nothing if called on another loop.
     func forwardToOtherLoops(_ message: PeerMessage, _ turn: inout Turn) {
         guard location.loop == 0 else { return }
         for loop in (0..<location.loops).dropFirst() {
@@ -146,7 +148,7 @@ package final class ShardContext {
         turn.emit(.record(action, by: session.principal.user, session.connection))
     }
 
-    /// Refuses a change and records the attempt.
+    /// Refuses a request to change something, and records the attempt in the audit log.
     func refuse(
         _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -162,10 +164,11 @@ package final class ShardContext {
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
 
-    /// Returns the number of presence entries to compare with this event loop's limit before `user` adds one.
+    /// Counts the presence entries of this event loop. Before `user` adds an entry, the caller compares this count with
+    /// the loop's limit. Each topic member, responder and group member has one entry.
     ///
-    /// For a user with few entries, the result is lower than the real number, so that heavy users cannot lock that user
-    /// out. Topic members, responders and group members each have one entry.
+    /// If `user` has few entries, the count is deliberately too low. That user can then add entries even if other users
+    /// have reached the limit.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
         return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))

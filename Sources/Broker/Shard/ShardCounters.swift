@@ -11,8 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
-        /// Reports of missed messages that were sent to subscribers. A report that is broadcast to many subscribers
-        /// counts once.
+        /// How many times subscribers were told that they had missed messages. A report that is broadcast to many
+        /// subscribers counts once.
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused

@@ -15,7 +15,7 @@ package struct ConnectionID: Hashable, Comparable, Sendable {
     }
 }
 
-/// Identifies a topic's list of live receivers on one event loop. The index is reused after `.dropList`.
+/// Identifies a topic's list of live receivers on one event loop. After `.dropList`, another list can get the same id.
 package struct ListID: Hashable, Sendable {
     package let index: UInt32
 
@@ -45,7 +45,7 @@ package enum ShardEffect: Sendable {
     indirect case fanOutCursor(ListID, TopicName, Cursor)
     /// Verifies a token outside the event loop. Pass the result to the shard's method `verified`.
     indirect case verify(ConnectionID, RequestReference, token: String)
-    /// Reads from the log. Pass the result to the shard's method `page`.
+    /// Reads from the log. Pass the result to the shard by calling `page`.
     indirect case read(ReadID, TopicRead)
     /// Collects the statistics of a topic. Pass the result to the shard's method `described`.
     indirect case describe(ReadID, TopicDefinition)
@@ -64,14 +64,14 @@ package enum ShardEffect: Sendable {
     /// Announces presence changes of this loop's clients: joins, departures, state changes, and the start or end of
     /// typing. `presenceChanged` is then called on every loop of every node, including this loop.
     case announce([PresenceChange])
-    /// Waits until every reachable node has processed all earlier announcements. Then call the shard's method
-    /// `interestConfirmed`.
+    /// Asks to be told when every reachable node has processed all earlier announcements. At that point, call
+    /// `interestConfirmed` on the shard.
     case confirmAnnouncements(InterestID)
-    /// Sends a message to an event loop of any node, including this one. The destination shard gets it through `route`.
-    /// If the message cannot be delivered, `lost` is called on this shard.
+    /// Sends a message to an event loop of any node, including this one. The message is passed to the method `route` of
+    /// the receiving shard. If it cannot be delivered, it is passed to the method `lost` of the sending shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Waits until each earlier peer message has been queued for its node or passed to `lost`. Then call the shard's
-    /// method `sendingConfirmed`.
+    /// Asks for a call to the shard's method `sendingConfirmed`. Make that call once every earlier peer message has
+    /// either been queued for its node or been reported through `lost`.
     case confirmSending
     /// Lists the members who are present in a topic. If there are more than `limit`, the result contains only their
     /// number. Pass the result to the shard's method `presenceListed`.

@@ -8,8 +8,8 @@ package struct ShardSettings: Sendable {
     package let textBytes = 255
     /// How long a publish can wait for a `stored` or `replicated` acknowledgement; default 5 s.
     package let acknowledgementLimit: Duration = .seconds(5)
-    /// How long a subscription to a memory topic waits for the other nodes to confirm that they forward its messages;
-    /// default 2 s.
+    /// How long a new subscription to a memory topic waits for the other nodes; default 2 s. Each node must confirm
+    /// that it now forwards the topic's messages.
     package let interestLimit: Duration = .seconds(2)
     /// The maximum delay of a cursor notice, which tells a client that messages were skipped; default 8 s. The protocol
     /// promises at most 10 s.
@@ -52,22 +52,22 @@ package struct ShardSettings: Sendable {
         /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
         /// bounds the work of checking each message against the filters.
         package var selectorBytes = 4_194_304
-        /// Limits the total size of the `since` cursors of one connection; default 100,000 entries. A cursor has one
+        /// The maximum number of entries in all `since` cursors of one connection; default 100,000. A cursor has one
         /// entry for each partition of a topic.
         ///
-        /// The first 128 entries of each cursor are free. The exception is a wildcard subscription's cursor for a topic
-        /// that is not known yet: all its entries count.
+        /// Normally the first 128 entries of each cursor are not counted. But if a wildcard subscription has a cursor
+        /// for a topic that this node does not know yet, all entries of that cursor are counted.
         package var pendingCursorEntries = 100_000
         /// The maximum number of pending requests per connection; default 10,000.
         package var pendingRequests = 10_000
         /// The approximate memory limit for a connection's pending requests, in bytes; default 32 MiB. Once the limit
         /// is exceeded, new requests are refused.
         package let pendingBytes = 32 << 20
-        /// Limits the start positions that a connection can hold; default 8,192.
+        /// The maximum number of start positions that a connection can hold; default 8,192.
         ///
-        /// While a wildcard subscription that asks for earlier messages is being set up, it holds one start position
-        /// for each matching topic. A position counts twice while it waits to be read from the log. At the limit,
-        /// further subscriptions of this kind wait.
+        /// A wildcard subscription can ask for earlier messages. During its setup, such a subscription holds one start
+        /// position for each matching topic. A position counts twice while it waits to be read from the log. At the
+        /// limit, further subscriptions of this kind wait.
         package let pendingStarts = 8_192
     }
 
@@ -111,11 +111,10 @@ package struct ShardSettings: Sendable {
         /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
         /// - The limit is 25% higher for an owner with few topics (less than 5% of the limit).
         /// - It is also 25% higher for topics that an admin creates implicitly, for example by publishing.
-        /// - It does not apply to topics that an admin creates explicitly. ``ShardSettings/TopicLimits/ceiling`` still
-        ///   does.
+        /// - When an admin creates a topic explicitly, only ``ShardSettings/TopicLimits/ceiling`` applies.
         package var limit = 1_000_000
-        /// The maximum number of topics that fit into the node's memory; default unlimited. This limit also applies to
-        /// admins.
+        /// The maximum number of topics that fit into the node's memory; default unlimited. Even admins cannot exceed
+        /// it.
         package var ceiling = Int.max
         /// The maximum number of topics in a reply to a list request; default 10,000.
         package let listed = 10_000
@@ -129,8 +128,11 @@ package struct ShardSettings: Sendable {
 
     /// The limits and delays for presence and typing indicators.
     package struct PresenceSettings: Sendable {
-        /// The maximum number of presence entries on one event loop; default 20,000. Each topic member, responder and
-        /// group member uses one. For users with few entries (less than 5% of the limit), the limit is 25% higher.
+        /// The maximum number of presence entries on one event loop; default 20,000. There is one entry for each topic
+        /// member, responder and group member.
+        ///
+        /// When the limit is reached, users with few entries (less than 5% of the limit) may still add more. They can
+        /// exceed the limit by 25% in total.
         package var perLoop = 20_000
         /// The maximum number of topics in which a connection can be present; default 1,000.
         package var perConnection = 1_000
@@ -139,10 +141,11 @@ package struct ShardSettings: Sendable {
         /// The maximum number of present members that are reported to clients individually; default 200. For a topic
         /// with more members, clients get only the count.
         package var listedMembers = 200
-        /// Replaces ``listedMembers`` for subscriptions that have the option ``OccupancyOptions/observesUsers``;
-        /// default 10,000.
+        /// Like ``listedMembers``, but for subscriptions with the option ``OccupancyOptions/observesUsers``; default
+        /// 10,000.
         package let listedMembersOfUsers = 10_000
-        /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
+        /// How often clients get the member count if a topic has more than ``listedMembers`` members; default once per
+        /// second.
         package let countDelay: Duration = .seconds(1)
         /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at
         /// most 10 s.
@@ -156,8 +159,8 @@ package struct ShardSettings: Sendable {
     package struct RequestSettings: Sendable {
         /// The maximum number of requests to responders that a connection can have in flight; default 100.
         package var perConnection = 100
-        /// The maximum number of requests to responders that all connections of a loop can have in flight; default
-        /// 10,000.
+        /// The maximum number of requests that can be waiting for a responder's answer; default 10,000. All connections
+        /// of an event loop share this limit.
         package let perLoop = 10_000
         /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
         package let bytesPerLoop = 64 << 20
@@ -175,8 +178,8 @@ package struct ShardSettings: Sendable {
 
     /// The limits and delays for queue groups.
     package struct GroupSettings: Sendable {
-        /// The cluster-wide limit on queue groups that use acknowledgements; default 1,000. A user who is not an admin
-        /// can use at most half of this limit.
+        /// The maximum number of queue groups with acknowledgements in the cluster; default 1,000. A user who is not an
+        /// admin can have at most half that number.
         package let limit = 1_000
         /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to
         /// manage the topic can use at most half of this limit.
@@ -203,22 +206,22 @@ package struct ShardSettings: Sendable {
         /// How long to wait after a node starts or stops before queue group work is redistributed among the nodes;
         /// default 1 s.
         package let takeoverDelay: Duration = .seconds(1)
-        /// The longest total delay before queue group work is redistributed; default 5 s. Without it, nodes that keep
-        /// starting or stopping could extend ``takeoverDelay`` forever.
+        /// The longest total delay before queue group work is redistributed; default 5 s. ``takeoverDelay`` begins
+        /// again whenever a node starts or stops. Without this limit, the wait might never end.
         package let takeoverTimeout: Duration = .seconds(5)
         /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
         /// longer than ``takeoverDelay``, because the node must first discover its peers.
         package let firstTakeover: Duration = .seconds(5)
-        /// An unchanged queue group is saved again after this many other records have been added to `$groups`; default
-        /// 10,000. Otherwise, retention would delete the group's record.
+        /// The topic `$groups` deletes its old records. To keep an unchanged queue group from being lost, the node
+        /// saves the group again after `$groups` has grown by this many records. Default 10,000.
         package var refreshInterval: UInt64 = 10_000
         /// How long a group without members is remembered; default 14 days.
         package let lifetime: Duration = .seconds(14 * 86_400)
-        /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not
-        /// apply to groups that the topic's owner created.
+        /// How long the cluster keeps a group that has no members and has never processed a message; default 1 h. Does
+        /// not apply to groups that the topic's owner created.
         package let unusedLifetime: Duration = .seconds(3_600)
-        /// The maximum number of acknowledgements that are kept for a retry after they could not be sent to another
-        /// node; default 10,000.
+        /// If an acknowledgement cannot be sent to another node, it is kept and sent again later. This is the maximum
+        /// number that are kept; default 10,000.
         package let acknowledgementRetries = 10_000
     }
 
@@ -230,11 +233,12 @@ package struct ShardSettings: Sendable {
         /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the
         /// records in memory.
         package var bytes = 256 << 20
-        /// The memory limit for messages that one user's consumer groups buffer on one event loop, in bytes; default 32
+        /// How many bytes of messages one event loop may keep in memory for the consumer groups of one user; default 32
         /// MiB. Further messages are read from the log when a member has room for them.
         package var groupMessageBytes = 32 << 20
-        /// The memory limit for the cursors of one user's consumer groups on one event loop, in bytes; default 64 MiB.
-        /// At the limit, further groups are suspended. Groups with few cursors are exempt.
+        /// How many bytes the cursors of one user's consumer groups may use on one event loop; default 64 MiB. When the
+        /// user reaches this limit, further groups are suspended. A group whose cursors use little memory is never
+        /// suspended.
         package var groupPositionBytes = 64 << 20
     }
 }

@@ -11,27 +11,27 @@ package struct Turn {
     /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
     /// message, or visits one topic.
     var groupBudget = ConsumerLimits.groupStepsPerTurn
-    /// How many receivers the shard has served while processing this input. It measures the work done, which
-    /// ``DeliveryBacklog/receiversPerStep`` limits.
+    /// How many deliveries the shard has made for this input. A large message counts as several.
+    /// ``DeliveryBacklog/receiversPerStep`` limits this number.
     private(set) var servedReceivers = 0
     private var agenda = Agenda()
 
     package init(at now: Now) { self.now = now }
 
-    /// Moves the pending deadlines, reads and effects between the shard and this value, without copying them. The shard
-    /// calls this before it processes an input, and again afterwards to take them back.
+    /// Swaps the pending deadlines, reads and effects with those of the shard, which avoids copying them. The shard
+    /// calls this twice: to lend them to the turn before it processes an input, and to take them back afterwards.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)
     }
 
-    /// Adds the work of handling `message` for `count` receivers to `servedReceivers`. A large message counts several
-    /// times.
+    /// Adds `count` to `servedReceivers`. If the message is large, adds a multiple of `count`, because the delivery
+    /// takes more work.
     mutating func countReceivers(_ count: Int, of message: Message) {
         servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
     }
 
-    /// Counts subscriptions that are updated because a topic has changed.
+    /// Adds to `servedReceivers` the work of updating `count` subscriptions after a topic has changed.
     mutating func countUpdates(_ count: Int) { servedReceivers += count }
 
     // MARK: Effects
@@ -77,7 +77,7 @@ package struct Turn {
     /// - Parameter time: the time that was passed to ``expire(_:at:)``.
     mutating func cancel(_ item: Expiries.Item, at time: MonotonicTime) { agenda.expiries.remove(item, at: time) }
 
-    /// Removes and returns the items that time out at `time`, the time of an `.expiry` deadline.
+    /// Removes and returns the items that time out at `time`. Call this when the deadline `.expiry(time)` is due.
     mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
     /// Registers a pending read and returns its new id. `purpose` says what to do with the result of the read.
@@ -103,8 +103,8 @@ struct Agenda {
     /// The time of the next deadline; the distant future if there is none.
     var nextDeadline: MonotonicTime { deadlines.next }
 
-    /// The connection that waits for the result of a pending read. Returns nil for a read that must finish even if its
-    /// connection closes.
+    /// Returns the connection that is waiting for the read `id`. Returns nil if the read belongs to no connection, or
+    /// must finish even after the connection has closed.
     func connection(awaiting id: ReadID) -> ConnectionID? {
         guard let purpose = reads[id] else { return nil }
         switch purpose {

@@ -4,9 +4,10 @@ import Model
 /// A queue of inputs that a shard cannot process yet, because it must first deliver earlier log records.
 ///
 /// For example, a topic becomes private, and then a message is published to it. A log read may return that message
-/// before the shard has seen the change, and the shard would treat the message as public. To prevent this, the event
-/// loop notes the last record that each input depends on. The input waits here until that record is delivered, which
-/// can take many steps (``DeliveryBacklog``).
+/// before the shard has seen the change. The shard would then treat the message as public.
+///
+/// To prevent this, each input carries the number of the last record that it depends on. The input waits here until the
+/// shard has delivered that record, which can take many steps (``DeliveryBacklog``).
 ///
 /// Inputs run in arrival order. Records that arrive after an input do not make it wait longer.
 package struct WaitingInputs {
@@ -31,7 +32,8 @@ package struct WaitingInputs {
         self.bytes += bytes
     }
 
-    /// Removes and returns the oldest input. Returns nil if that input is still waiting for a record after `sequence`.
+    /// Removes and returns the oldest input, if all the records that it needs have been delivered. Otherwise returns
+    /// nil.
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()

@@ -1,23 +1,23 @@
 import Model
 
-// A client can put invented partitions in its cursors. The node must keep them, because it cannot tell them from real
-// partitions that it has not seen yet. To bound memory use, cursor entries count towards
+// A client can put invented partitions in its cursors. The node must keep these entries, because they might be real
+// partitions that it has not seen yet. To limit memory use, cursor entries count towards
 // ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
 
 extension Cursor {
-    /// The number of entries beyond the first 128. Only these extra entries count towards the connection's limit on
-    /// cursor entries. Real cursors rarely have any.
+    /// The number of entries in this cursor, not counting the first 128. Only these extra entries count towards the
+    /// connection's limit. An honest client rarely sends a cursor with more than 128 entries.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 
 extension [TopicName: Cursor] {
-    /// The number of topics plus the number of entries in their cursors.
+    /// The size of this dictionary: each topic counts 1, and so does each entry of a cursor.
     var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
 }
 
 extension TopicRead {
-    /// For a history request with a cursor, the number of cursor entries that count towards the connection's limit. 0
-    /// for any other read.
+    /// How many entries of this read's cursor count towards the connection's limit. The result is 0 unless the read is
+    /// a history request with a cursor.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }
@@ -46,8 +46,8 @@ extension Command.Since {
         }
     }
 
-    /// The number of cursor entries that are charged to the connection's limit. Only the cursors of topics that match
-    /// `filter` are included.
+    /// How many cursor entries count towards the connection's limit. The first 128 entries of each cursor are free.
+    /// Cursors of topics that do not match `filter` are ignored.
     func excessEntryCount(in filter: TopicFilter) -> Int {
         if case .start(.cursor(let cursor)) = self { return cursor.excessEntryCount }
         return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }

@@ -78,14 +78,16 @@ package final class Feeds {
     /// Converts a cursor to the form that is sent to the client.
     ///
     /// Each restart of a node creates a new partition, which makes cursors grow. If the client has read all of a node's
-    /// old partitions, one summary entry can replace them. Older clients do not understand summary entries, so by
-    /// default the result has both the summary and the old partitions. If the client's own `since` cursor relied on a
-    /// summary alone, the old partitions are left out.
+    /// old partitions, one *summary entry* can replace them.
+    ///
+    /// Older clients do not understand summary entries. So by default, the result has both the summary entry and the
+    /// old partitions. The old partitions are left out only if the client's `since` cursor also had a summary entry in
+    /// place of old partitions.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = context.topics[topic]
-        // In a memory topic, never mark old partitions as completely read, because different nodes may have received
-        // different messages.
+        // Add summary entries only for a topic on disk. In a memory topic, another node may have messages that this
+        // node never received. So this node cannot say that a partition is completely read.
         if state.definition.durability == .disk, context.topics.deliveredThrough >= context.peers.ended.through {
             complete(&startCursor, state)
         }
@@ -113,8 +115,8 @@ package final class Feeds {
         context.sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 
-    /// Temporarily removes the named session from the topic's broadcast list, so that it does not get the next message.
-    /// The session rejoins the list at the end of the batch.
+    /// Makes the session with this name skip the topic's next message, by taking it off the topic's broadcast list. The
+    /// session returns to the list at the end of the batch.
     func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -159,8 +161,8 @@ package final class Feeds {
         turn.emit(.notify(context.sessions[sessionIndex].connection, .event(item)))
     }
 
-    /// Skips a message that a subscriber must not see. Schedules a cursor notice, so that the client learns its new
-    /// cursor promptly.
+    /// Skips a message that a subscriber must not see. This advances the subscriber's cursor, so the method schedules a
+    /// notice that tells the client the new cursor.
     func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -180,7 +182,8 @@ package final class Feeds {
         turn.emit(.notify(context.sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
-    /// Called when it is time to tell a subscriber its new cursor, after messages were skipped for it.
+    /// Tells a subscriber its new cursor. A timer calls this method after the cursor has moved past messages that the
+    /// subscriber was not sent.
     func noticeIsDue(_ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].feeds[topic] != nil
@@ -198,8 +201,8 @@ package final class Feeds {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Tells live subscribers that a range of offsets is missing. For a table, it only moves their cursors past the
-    /// range: the missing offsets are outdated row versions, which nobody needs.
+    /// Tells live subscribers that a range of offsets is missing. Subscribers of a table are not told, because the
+    /// missing offsets are only outdated versions of rows. Their cursors just move past the range.
     func skipMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if context.topics[topic].list != nil { context.topics[topic].silent.advance(gap.partition, to: gap.to) }
@@ -212,8 +215,8 @@ package final class Feeds {
         }
     }
 
-    /// Returns the reason to give subscribers when offsets are missing from the live stream. Returns nil for a table,
-    /// where missing offsets are outdated row versions and are not reported.
+    /// Explains why offsets are missing from the live stream, so that subscribers can be told. Returns nil for a table.
+    /// In a table, a missing offset is just an outdated version of a row, and subscribers are not told about it.
     func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         context.topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }
@@ -246,8 +249,8 @@ package final class Feeds {
         context.topics[topic].definition.durability == .memory ? .overrun : .lost
     }
 
-    /// Sends a cursor notice to the topic's live receivers. The notice moves their cursors past messages that were not
-    /// delivered, such as duplicates.
+    /// Tells the topic's live subscribers to move their cursors past messages that were deliberately skipped, such as
+    /// duplicates.
     func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard context.topics[topic].hasSilent else { return }
         let silent = context.topics[topic].silent
@@ -281,8 +284,8 @@ package final class Feeds {
         }
     }
 
-    /// Makes a session read a topic from the log, beginning at the subscription's start position. If the session
-    /// already receives the topic, it jumps to that position.
+    /// Makes a session read a topic from the log, beginning at the subscription's start position. A session that
+    /// already receives the topic jumps to that position.
     ///
     /// - Parameter isHeld: whether to hold back the messages until the reply to the subscribe request has been sent.
     func followTopic(
@@ -342,8 +345,8 @@ package final class Feeds {
         return selectors.count > 1 ? Array(Set(selectors)) : selectors
     }
 
-    /// Starts to deliver a topic's new messages to a session, but holds them back until the reply to the subscribe
-    /// request has been sent.
+    /// Starts a session's feed at the end of a topic. The feed delivers nothing until the node has replied to the
+    /// subscribe request.
     func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let reading = TopicFeed.Reading(
             cursor: context.topics[topic].heads, after: context.topics.deliveredThrough, isHeld: true)

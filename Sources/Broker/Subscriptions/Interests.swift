@@ -15,10 +15,11 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// Filters that no subscription uses any more. The other nodes are told to drop them at a limited rate.
+    /// Filters that no subscription uses any more. This loop asks the other nodes to drop them, but only at a limited
+    /// rate.
     ///
-    /// To keep unused filters from piling up on those nodes, each newly announced filter immediately replaces one from
-    /// this queue.
+    /// In addition, whenever this loop announces a new filter, it withdraws the oldest unused one. So unused filters
+    /// cannot pile up on the other nodes.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -30,8 +31,8 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// The filter whose messages the other nodes should forward. It is nil if ``announce(for:_:)`` created the
-        /// announcement.
+        /// The other nodes should forward the messages that match this filter. Nil for announcements from
+        /// ``announce(for:_:)``, which only wait for a confirmation.
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
@@ -43,9 +44,11 @@ package struct Interests {
         unused = PacedQueue(.unusedInterests, loops: loops)
     }
 
-    /// Registers a subscription that needs messages from other nodes.
+    /// Registers a subscription that needs messages from other nodes. If the filter is new, announces it to those
+    /// nodes.
     ///
-    /// - Returns: the announcement that the subscription must wait for; nil if the other nodes have confirmed already.
+    /// - Returns: the id of the announcement that the subscription must wait for. Returns nil if the other nodes have
+    ///   already confirmed that they know the filter.
     package mutating func hold(_ filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
         let filter = filter.widened(afterLevels: Self.announcedLevels)
         if let interest = interests[filter] {
@@ -97,11 +100,11 @@ package struct Interests {
         interests[filter.widened(afterLevels: Self.announcedLevels)]?.isConfirmed == true
     }
 
-    /// Makes a subscription wait for an announcement.
+    /// Makes a subscription wait until the other nodes have confirmed the announcement `id`.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes a subscription wait for a confirmation that no other subscription shares. Used when a responder or group
-    /// member joins.
+    /// Makes a subscription wait for its own confirmation from the other nodes. Used when a responder or group member
+    /// joins.
     ///
     /// - Returns: the id to pass to `confirmed`.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
@@ -110,7 +113,8 @@ package struct Interests {
         return id
     }
 
-    /// Asks all nodes to confirm everything that this loop has announced so far.
+    /// Asks the other nodes to confirm that they have processed this loop's announcements so far, such as a new
+    /// responder or group member.
     package mutating func confirmAnnouncements(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = announce(for: task, &turn)
         turn.emit(.confirmAnnouncements(id))
@@ -118,8 +122,9 @@ package struct Interests {
         return id
     }
 
-    /// Called when a subscription stops waiting for the announcement `id`. The announcement of a filter is kept,
-    /// because other subscriptions may be waiting for it. Any other announcement is removed.
+    /// Called when a subscription stops waiting for the announcement `id`. If the announcement has no filter, it was
+    /// made for this subscription alone, and is removed. An announcement with a filter is kept, because other
+    /// subscriptions may be waiting for it.
     package mutating func stopWaiting(for id: InterestID, _ turn: inout Turn) {
         guard let announcement = announcements[id], announcement.filter == nil else { return }
         announcements[id] = nil

@@ -38,7 +38,8 @@ package struct Selector: Hashable {
         }
     }
 
-    /// A selector gets a fingerprint if it has at least this many fields.
+    /// A selector with at least this many fields gets a fingerprint: a hash of the fields, which is used to cache the
+    /// result of matching.
     private static let fingerprintThreshold = 4
 
     /// The approximate memory use of a condition in addition to its text, in bytes.
@@ -143,7 +144,7 @@ struct SelectorStore {
     /// The size of all selectors in bytes.
     private(set) var size = 0
 
-    /// Registers a use of a selector. Returns the stored copy.
+    /// Increases the use count of a selector. Returns the stored copy, which all equal selectors share.
     mutating func retain(_ selector: Selector) -> Selector {
         guard selector.size > 0 else { return selector }
         if let index = uses.index(forKey: selector) {
@@ -166,10 +167,12 @@ struct SelectorStore {
     func cost(of selector: Selector) -> Int { uses[selector] == nil ? selector.size : 0 }
 }
 
-/// A message that is checked for many subscribers. Work that does not depend on the subscriber is done at most once.
+/// A message that is checked against the selectors of many subscribers. Work that is the same for all subscribers is
+/// done at most once.
 package struct SelectedMessage {
     let message: Message
-    /// For a report about a scheduled job, caches who may read it. Filled in when the first subscriber is checked.
+    /// If the message is a report about a scheduled job: who may read it. This is computed for the first subscriber and
+    /// reused for the others.
     var reportReaders: ScheduleReport.Readers?
     /// How many conditions on fields have been checked.
     package private(set) var checkedFieldCount = 0

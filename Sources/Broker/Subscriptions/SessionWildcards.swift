@@ -9,17 +9,17 @@ struct SessionWildcards {
     /// The maximum number of different shapes.
     static let shapeLimit = 64
 
-    /// Copying an empty tree is much faster than creating one, and every session needs one.
+    /// Every session starts with a copy of this empty tree. Copying it is much faster than creating a new one.
     private static let noFilters = FilterTree<Void>()
 
-    /// Matching a topic against this many filter levels adds 1 to ``costPerTopic``. It takes about as long as all the
-    /// other work for one topic.
+    /// ``costPerTopic`` grows by 1 for every 32 filter levels. Matching a topic against 32 levels takes about as long
+    /// as all the other work for that topic.
     private static let levelsPerUnitOfWork = 32
 
     private var filters = noFilters
-    /// The number of filters with each shape.
+    /// For each shape, how many of the session's filters have that shape.
     private var shapes: [String: Int] = [:]
-    /// The total number of levels in all distinct shapes.
+    /// The sum of the level counts of all shapes in `shapes`.
     private var levelCount = 0
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
@@ -76,7 +76,8 @@ struct SessionWildcards {
         if isEmpty { filters = Self.noFilters }
     }
 
-    /// Adds a filter, and charges it to the quota of `user` if its shape is new.
+    /// Adds a filter. If no other filter of this session has the same shape (wildcards at the same levels), the new
+    /// shape counts towards the quota of `user`.
     mutating func insert(_ filter: TopicFilter, for user: String, _ quotas: inout WildcardQuotas) {
         if isEmpty { owner = user }
         let others = shapes.count
@@ -84,7 +85,8 @@ struct SessionWildcards {
         if shapes.count > others { quotas.insert(Self.shape(of: filter), besides: others, for: owner) }
     }
 
-    /// Removes a filter. If it was the last one of its shape, that shape stops counting towards the user's quota.
+    /// Removes a filter. The user's quota counts *shapes*: filters without their words, such as `/+` for `a/+`. If the
+    /// session has no other filter of the same shape, it releases that shape from the quota.
     mutating func remove(_ filter: TopicFilter, _ quotas: inout WildcardQuotas) {
         let before = shapes.count
         remove(filter)

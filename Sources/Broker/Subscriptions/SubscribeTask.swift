@@ -9,8 +9,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// The number of entries in the client's `since` cursors that are charged to the session's limit until the setup
-    /// ends.
+    /// A session may have only a limited number of entries in its `since` cursors. This is how many entries this task
+    /// counts toward that limit. They stop counting when the subscription is set up.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -22,13 +22,16 @@ package struct SubscribeTask {
     var isGroupRecorded = false
     /// The topic's generation at the time when the queue group's record was stored; nil if the group has no record.
     var groupGeneration: UInt32?
-    /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
+    /// Whether all nodes have been told that this connection is a responder or group member. Also true if the nodes do
+    /// not need to be told.
     var isAnnounced: Bool
-    /// The confirmation that the subscription is waiting for; nil if there is none.
+    /// The subscription may have to wait until other nodes confirm an announcement. This is the id of that
+    /// announcement; nil if the subscription is not waiting.
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
-    /// This task's share of ``Session/pendingStarts``. It is subtracted again when the task ends.
+    /// The amount that this task has added to ``Session/pendingStarts``. The same amount is subtracted when the task
+    /// ends.
     var startCount = 0
     /// Whether the search for topics that match the wildcard is still running.
     var isFindingStarts = false
@@ -58,10 +61,10 @@ package struct SubscribeTask {
         isSnapshot(topic) ? .beginning : start(of: topic.name)
     }
 
-    /// The start position that the client asked for in a topic.
+    /// Returns the position from which the client wants to read a topic.
     ///
-    /// A client may send cursors for some topics but not for this one. The subscription then starts at the time given
-    /// in `.recent`, or at the oldest message if there is no such time.
+    /// The client may have sent cursors only for other topics. If it also sent a time (the case `.recent`), this topic
+    /// is read from that time. Otherwise it is read from its oldest message.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

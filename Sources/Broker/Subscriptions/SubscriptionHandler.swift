@@ -45,8 +45,8 @@ final class SubscriptionHandler {
     func subscribe(
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        // A command can have thousands of topic filters. To save memory, build its message filter (the selector) only
-        // once, and share it.
+        // A command can subscribe to thousands of topics, all with the same conditions on messages. To save memory,
+        // these subscriptions share one selector.
         let selector = Result { () throws(Refusal) -> Selector in
             command.group == nil
                 ? try Selector(command.conditions, limit: context.settings.connections.selectorBytesPerSubscription)
@@ -62,8 +62,8 @@ final class SubscriptionHandler {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: the number of entries in the client's `since` cursors that are charged to the session's
-    ///   limit until the setup ends.
+    /// - Parameter entries: how many entries the client's `since` cursors have. They count towards the session's limit
+    ///   until the subscription is set up.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -71,9 +71,9 @@ final class SubscriptionHandler {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // An earlier subscription to this topic may have left a grant (extra rights), because its unsubscribe may still
-        // be queued. The new subscription must not inherit that grant. The protocol adapter no longer watches it, so
-        // nothing would end the subscription when the grant expires.
+        // The session may still have a grant (extra rights) from an earlier subscription to this topic, if the request
+        // to unsubscribe is still queued. Replace or remove that grant. The protocol adapter no longer checks when the
+        // old grant expires, so the new subscription would keep the rights forever.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }
@@ -132,8 +132,8 @@ final class SubscriptionHandler {
         let topic = try topicHandler.findOrCreate(
             name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
-        // Do not reveal that the topic exists. For a missing topic, the client would be told that `action` is
-        // forbidden. Throw the same error here, although the check that failed was for reading.
+        // Do not reveal that the topic exists. A client that asks to consume a missing topic is told that it may not
+        // consume. So prefer that same error here, instead of saying that the client may not read.
         throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -152,7 +152,7 @@ final class SubscriptionHandler {
         return context.topics[name]?.definition.durability != .disk
     }
 
-    /// Runs the next setup step of a subscription that is not waiting for a confirmation.
+    /// Runs a subscription's next setup step. Call it only when the subscription is not waiting for a confirmation.
     private func continueSubscribing(_ id: SubscribeTask.ID, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let sessionIndex = context.sessions.index(of: task.connection)
         else { return }
@@ -186,9 +186,10 @@ final class SubscriptionHandler {
     /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
     ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // Skip the fast path if the subscription has a grant (extra rights on the topic). `deliverThroughHeads` below
-        // can end an earlier subscription to the same topic, which would remove the grant. The normal setup is safe
-        // from this, because it stores a task, and a stored task keeps the grant alive.
+        // Skip the fast path if the subscription has a grant (extra rights on the topic). The call to
+        // `deliverThroughHeads` below can end an earlier subscription to the same topic, and that would remove the
+        // grant. The normal setup avoids this problem: it stores a task, and the grant is kept as long as the task
+        // exists.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -225,8 +226,8 @@ final class SubscriptionHandler {
         awaitGroupRecord(id, through: context.sessions[sessionIndex].lastWrite, &turn)
     }
 
-    /// Makes a new group member wait until the group's record is durable. This loop learns about the group from that
-    /// record, so it first waits until it has delivered the log up to `sequence`.
+    /// Makes a new group member wait until the group's record is durable. First waits until this loop has processed the
+    /// log up to `sequence`, because the loop does not know the group before that.
     func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
             let generation = task.groupGeneration

@@ -1,6 +1,6 @@
 import Model
 
-/// Makes subscriptions live and ends them, together with their feeds, presence entries and group memberships.
+/// Activates and ends subscriptions. Also creates and removes their feeds, presence entries and group memberships.
 final class SubscriptionLifecycle {
     private let context: ShardContext
     private let topicWork: TopicWork
@@ -28,7 +28,8 @@ final class SubscriptionLifecycle {
         self.groupMembers = groupMembers
     }
 
-    /// Makes a subscription to one topic live. The client receives first the reply, then the gaps, then the messages.
+    /// Starts live delivery for a subscription that names a single topic. The client receives first the reply, then the
+    /// gaps, then the messages.
     func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id],
             let sessionIndex = context.sessions.index(of: task.connection), let name = task.filter.exact
@@ -129,8 +130,8 @@ final class SubscriptionLifecycle {
             task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,
             to: task.channel.occupancy, &turn)
         // Keep the client's cursors for topics that do not exist yet, and for topics that it may not read. Both kinds
-        // count towards the limit on cursor entries. If only the first kind counted, a client could probe the limit to
-        // find out whether a private topic exists.
+        // must count towards the limit on cursor entries. Otherwise a client could tell a private topic from a missing
+        // one by testing whether its cursor counts.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
@@ -166,8 +167,9 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // The client's cursor may be ahead of this node. Move it back to this node's latest offsets, or the client
-            // would miss rows that arrive here later. The log does the same for existing tables.
+            // The client's cursor may cover rows that this node has not received yet. Move the cursor back to this
+            // node's latest offsets, so that the client gets those rows when they arrive. For tables that are not new,
+            // the log makes the same correction.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(
@@ -181,7 +183,7 @@ final class SubscriptionLifecycle {
     }
 
     /// Removes and returns the client's cursor for a topic that was missing or unreadable when the client subscribed.
-    /// If several subscriptions have a cursor for it, returns the one whose filter sorts last.
+    /// If several subscriptions have such a cursor, sorts them by filter and returns the cursor of the last one.
     private func removePendingCursor(for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex)
         -> Cursor?
     {
@@ -198,8 +200,8 @@ final class SubscriptionLifecycle {
         return found.max(by: { $0.filter < $1.filter })?.cursor
     }
 
-    /// Removes the extra rights on a topic (the grant) that came with a subscription. Does nothing while the session
-    /// still has an active or pending subscription to that topic.
+    /// A subscription can give its session extra rights on a topic (a grant). This method removes the grant, unless the
+    /// session still has an active or pending subscription to that topic.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !context.sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             context.sessions[sessionIndex].subscriptions[filter] == nil,
@@ -208,7 +210,8 @@ final class SubscriptionLifecycle {
         context.sessions[sessionIndex].principal.grants[name] = nil
     }
 
-    /// Makes a subscription live although its topic does not exist.
+    /// Completes a subscription to a topic that does not exist yet. The subscription then waits for the topic to be
+    /// created.
     private func activateWaiting(
         _ id: SubscribeTask.ID, _ task: SubscribeTask, _ name: TopicName, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -232,12 +235,13 @@ final class SubscriptionLifecycle {
     /// Makes a subscription wait until its topic is created.
     func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         context.subscriptions.wait(context.sessions[sessionIndex].connection, for: name)
-        // The topic may turn out to be a memory topic. Other nodes forward the messages of memory topics only on
-        // request, so ask now to avoid missing the first messages.
+        // The topic may be created as an in-memory topic. Other nodes forward the messages of such a topic only to
+        // nodes that have asked for them. Ask now, so that the subscriber does not miss the first messages.
         holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
     }
 
-    /// Makes the sessions that waited for a new topic follow it from its beginning.
+    /// Called when a topic has been created. The sessions that were waiting for this topic now start to receive it,
+    /// from its first message.
     func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
         let name = context.topics[topic].name
         for connection in context.subscriptions.removeWaiting(for: name) {
@@ -254,10 +258,11 @@ final class SubscriptionLifecycle {
         }
     }
 
-    /// If a topic has become a memory topic since the session subscribed, asks the other nodes to forward its messages.
+    /// Asks the other nodes to forward a topic's messages, if the topic has become a memory topic since the session
+    /// subscribed.
     ///
-    /// This can happen if two nodes create the same topic concurrently, one on disk and one in memory. When the nodes
-    /// exchange their records, both adopt the definition that was created first.
+    /// This can happen if two nodes create the same topic at once, one as a disk topic and one as a memory topic. The
+    /// earlier creation then wins on both nodes.
     func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
         let definition = context.topics[topic].definition
         guard definition.durability == .memory else { return }
@@ -278,8 +283,8 @@ final class SubscriptionLifecycle {
         topicWork.forget(topic, of: context.sessions[sessionIndex].connection)
     }
 
-    /// Stops delivering a topic's messages to a session, and tells the client why. If the session subscribed to the
-    /// topic by name, also removes that subscription.
+    /// Stops delivering a topic's messages to a session, and tells the client why. Also removes the session's
+    /// subscription to exactly this topic, if it has one. Wildcard subscriptions stay.
     func endFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, because refusal: Refusal, _ turn: inout Turn) {
         guard let name = context.topics[ifKnown: topic]?.name else { return }
         unfollow(sessionIndex, topic, &turn)
@@ -340,9 +345,9 @@ final class SubscriptionLifecycle {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    /// Rechecks access for subscribers that are still joining a topic as responders or group members. If one of them
-    /// has lost access, or the topic is gone, the other nodes are told to forget it. Its setup is not cancelled here,
-    /// because the last setup step checks access again.
+    /// Rechecks the access of subscribers that are still joining a topic as responders or group members. If a
+    /// subscriber has lost access, or the topic is gone, tells the other nodes to forget that subscriber. This method
+    /// does not cancel the subscription, because the last step of the setup checks access again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
         for task in context.subscriptions.announcingTasks(in: name) {
             guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }
@@ -380,8 +385,8 @@ final class SubscriptionLifecycle {
         endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
-    /// Starts the session's next postponed wildcard subscription, if the session is below its limit of pending start
-    /// positions.
+    /// Starts the session's next postponed wildcard subscription. Does nothing while the session is at the limit
+    /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         guard !holdsTooManyStarts(sessionIndex), topicWork.resumePostponed(of: connection) else { return }
@@ -394,8 +399,8 @@ final class SubscriptionLifecycle {
 }
 
 extension TopicPage {
-    /// The start cursor, moved back to just before any gaps. Otherwise, a client that resumes from this cursor might
-    /// never learn about the gaps.
+    /// The page's cursor, moved back to just before any gaps (ranges of missing messages). A client that resumes from
+    /// this position is told about the gaps.
     var cursorBeforeGaps: Cursor {
         var startCursor = cursor
         for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }

@@ -2,9 +2,11 @@ import Model
 
 /// The subscriptions of one event loop, from the subscribe request until they end.
 ///
-/// While a subscription is being set up, it is a ``SubscribeTask``. Once it is live, it is stored in its session. In
-/// both stages, it counts towards the session's limits on selectors and cursor entries. In both stages, it may also
-/// need other nodes to forward the messages of memory topics (``Interests``).
+/// While a subscription is being set up, it is a ``SubscribeTask``. Once it is live, it is stored in its session. The
+/// following applies to both stages:
+///
+/// - The subscription's selector and cursor entries count towards the session's limits.
+/// - The subscription may need other nodes to forward the messages of in-memory topics (``Interests``).
 package struct Subscriptions {
     /// The number of live subscriptions.
     package private(set) var count = 0
@@ -20,7 +22,8 @@ package struct Subscriptions {
     private var announcing: [TopicName: Set<SubscribeTask.ID>] = [:]
     private var interests: Interests
 
-    /// - Parameter interestLimit: how long a subscription waits for other nodes to confirm its announcement.
+    /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm that they will forward
+    ///   its messages.
     package init(interestLimit: Duration, loops: Int) { interests = Interests(limit: interestLimit, loops: loops) }
 
     // MARK: Live subscriptions
@@ -117,7 +120,8 @@ package struct Subscriptions {
         return ids.sorted().compactMap { tasks[$0] }
     }
 
-    /// Stores the setup state (the task) of a subscription that cannot be activated immediately.
+    /// Stores the task for a subscription that cannot be activated immediately. The task tracks the subscription's
+    /// setup.
     mutating func insertTask(
         _ task: SubscribeTask, as id: SubscribeTask.ID, of sessionIndex: SessionIndex, _ sessions: inout Sessions
     ) {
@@ -131,8 +135,8 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes a subscription's task after a successful setup. Unlike a cancellation, this does not tell other nodes to
-    /// stop forwarding messages.
+    /// Removes the ``SubscribeTask`` of a subscription that was set up successfully. The other nodes keep forwarding
+    /// messages; they are told to stop only when a task is cancelled.
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -156,7 +160,7 @@ package struct Subscriptions {
         return task
     }
 
-    /// Removes the task of a subscription that will not become live. If the task asked other nodes to forward messages,
+    /// Cancels the setup of a subscription. If other nodes were already asked to forward messages for the subscription,
     /// withdraws that request.
     @discardableResult
     mutating func cancelTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
@@ -165,24 +169,24 @@ package struct Subscriptions {
         return task
     }
 
-    /// Makes a subscription's setup wait until all nodes have confirmed everything that this loop has announced so far,
-    /// for example a new responder or group member.
+    /// Pauses the setup of a subscription until all nodes have confirmed this loop's announcements so far. An
+    /// announcement tells them, for example, about a new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[existing: id].isAnnounced = true
         tasks[existing: id].interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
-    /// Makes a subscription's setup wait until its queue group has been stored durably.
+    /// Pauses the setup of a subscription until its queue group has been stored durably.
     ///
-    /// - Returns: the id that the caller must confirm to end the wait.
+    /// - Returns: an id for this wait. The setup continues when that id is reported as confirmed.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[existing: id].interest = announcement
         return announcement
     }
 
-    /// Ends a task's wait for the confirmation `interest`. Returns false if the task no longer exists, or is waiting
-    /// for something else.
+    /// Notes that the other nodes have confirmed `interest`, so the task no longer waits for it. Returns false if the
+    /// task no longer exists, or is waiting for something else.
     mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
         guard tasks[id]?.interest == interest else { return false }
         tasks[existing: id].interest = nil
@@ -191,7 +195,8 @@ package struct Subscriptions {
 
     // MARK: Messages of memory topics
 
-    /// Asks the other nodes to forward the messages that match a filter, until the interest is released.
+    /// Asks the other nodes to forward the messages that match a filter. Call `releaseInterest` when the messages are
+    /// no longer needed.
     ///
     /// - Returns: the confirmation to wait for; nil if the other nodes have confirmed already.
     package mutating func holdInterest(in filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
@@ -207,14 +212,17 @@ package struct Subscriptions {
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
 
-    /// Makes a consumer wait until the other nodes confirm that they forward the messages that it needs.
+    /// Makes a consumer wait for the other nodes. They must first confirm that they will forward the consumer's
+    /// messages.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 
-    /// Returns the tasks and consumers that were waiting for this confirmation.
+    /// Called when the other nodes have confirmed the announcement `id`. Returns the ids of the subscribe tasks and
+    /// consumers that were waiting for it.
     package mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
         interests.confirmed(id, &turn)
     }
 
-    /// Returns the tasks that were waiting for a confirmation that will not come.
+    /// Called when the announcement `id` has failed. Returns the ids of the tasks that were waiting for the other nodes
+    /// to confirm it.
     mutating func interestFailed(_ id: InterestID) -> [SubscribeTask.ID] { interests.failed(id) }
 }

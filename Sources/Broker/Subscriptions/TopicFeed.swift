@@ -8,15 +8,17 @@ struct TopicFeed {
     var stage: Stage
     /// The offsets of messages that were filtered out. The client has not been told about them yet.
     var unseen = Cursor()
-    /// Whether a timer is set for telling the client about `unseen`.
+    /// Whether a timer is running that will send the offsets in `unseen` to the client.
     var isNoticeScheduled = false
 
     /// Where the connection gets its messages from.
     enum Stage {
         /// The connection gets every new message, through a broadcast to the topic's list of receivers.
         case listed
-        /// The connection gets new messages, which the shard checks one by one. The shard skips a message that the
-        /// client already has, that is, one at or before the cursor `seen` or the local sequence number `after`.
+        /// The connection gets new messages, except those that the client already has. The shard checks each message,
+        /// and skips it in these cases:
+        /// - The message is at or before the cursor `seen`.
+        /// - Its local sequence number is not greater than `after`.
         case selective(seen: Cursor, after: UInt64)
         /// The connection is catching up, and reads the messages from the log.
         indirect case reading(Reading)
@@ -29,7 +31,7 @@ struct TopicFeed {
         var after: UInt64
         /// Messages up to this local sequence number belong to the initial snapshot; 0 if there is none.
         var snapshotThrough: UInt64 = 0
-        /// Whether delivery must wait, because the reply to the subscription has to be sent first.
+        /// Whether messages must wait until the client has been sent the reply to its subscribe request.
         var isHeld = false
         /// The read of the log that is in progress; nil if there is none.
         var read: ReadID?
@@ -49,7 +51,8 @@ struct TopicFeed {
     /// Updates the catch-up state. Does nothing if the connection follows the live stream.
     mutating func edit(_ change: (inout Reading) -> Void) {
         guard case .reading(var reading) = stage else { return }
-        // Clear `stage`, so that the cursor is uniquely referenced and can be changed without a copy.
+        // Clear `stage` first. Otherwise it would still refer to the cursor in `reading`, and `change` would have to
+        // copy that cursor.
         stage = .listed
         change(&reading)
         stage = .reading(reading)

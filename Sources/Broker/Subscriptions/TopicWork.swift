@@ -11,13 +11,14 @@ package final class TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// The reply to a wildcard subscription lists all matching topics, so it can be large. Once a congested client has
-    /// this many topic names in unread replies, its next wildcard subscription waits until it has read them.
+    /// The reply to a wildcard subscription lists all matching topics, so it can be large. If a congested client's
+    /// unread replies contain this many topic names, the node delays the client's next wildcard subscription. The delay
+    /// ends when the client has read those replies.
     static let unreadTopicLimit = 4_096
 
     package enum Job {
-        /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
-        /// the job has already processed.
+        /// Finds where a subscription starts in each of its topics. A wildcard can match many topics, so `after` names
+        /// the last one that is done.
         case start(SubscribeTask.ID, after: TopicName? = nil)
         /// Starts the session's oldest postponed wildcard subscription.
         case startPostponed
@@ -25,8 +26,8 @@ package final class TopicWork {
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
-        /// Ends subscriptions. `number` records when the request arrived: a subscription with a lower task id was
-        /// requested before it.
+        /// Ends subscriptions. Subscriptions with a task id below `number` were requested before this unsubscribe
+        /// request.
         case unsubscribe([TopicFilter], RequestReference, number: UInt64)
         case leave(Leaving)
         case checkAccess(AccessCheck)
@@ -52,8 +53,8 @@ package final class TopicWork {
     package struct AccessCheck {
         /// The topics that still have to be checked. Initially, these are all topics that the session follows.
         var followed: ArraySlice<TopicIndex>
-        /// Whether the check also looks for topics that have become readable. If such a topic matches one of the
-        /// session's wildcards, the session starts to receive it.
+        /// Whether to also look for topics that the session could not read before, but may read now. If such a topic
+        /// matches one of the session's wildcards, the session starts to receive its messages.
         var offersTopics = true
         /// The last topic name that was compared with the session's wildcards. The search continues after this name.
         var last: TopicName?
@@ -68,13 +69,15 @@ package final class TopicWork {
     /// that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
-    /// For each congested session, how many topics were listed in the replies that it got while congested.
+    /// For each congested session, the number of topics listed in its unread replies. Only replies since the start of
+    /// the congestion count.
     private var unreadTopics: [ConnectionID: Int] = [:]
     /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
     /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
-    /// Wildcard subscriptions that cannot start yet, because their session is at its limit of pending start positions.
-    /// They are kept out of `jobs`, where they would block the jobs that bring the session back under the limit.
+    /// Wildcard subscriptions that must wait, because their session has reached the limit
+    /// ``ShardSettings/ConnectionSettings/pendingStarts``. The session gets back under that limit by finishing its
+    /// other jobs. These subscriptions would block those jobs, so they are not kept in `jobs`.
     private var postponed: [ConnectionID: Deque<SubscribeTask.ID>] = [:]
     /// The sessions that have a ``Job/startPostponed`` job in their queue.
     private var resuming: Set<ConnectionID> = []
@@ -128,13 +131,14 @@ package final class TopicWork {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
         var followed = followed
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
-            // Continue where the unfinished check stopped, and then wrap around. A client can restart the check by
-            // changing its token. If every check began at the first topic, repeated restarts could keep the last topics
-            // from ever being checked. The client would then still receive them after losing access.
+            // Begin at the topic where the unfinished access check stopped, and wrap around to the earlier topics. A
+            // client can restart the check by changing its token. If every check began at the first topic, a client
+            // could restart it so often that the last topics were never checked. The client would then keep receiving
+            // messages that it may no longer read.
             if let next = unfinished.followed.first {
                 followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
             }
-            // The new check replaces the unfinished one, so that checks do not accumulate.
+            // Remove the unfinished access check, because the new one replaces it. Otherwise they would pile up.
             if !unfinished.offersTopics { _ = jobs[existing: connection].popFirst() }
         }
         jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
@@ -155,7 +159,7 @@ package final class TopicWork {
         return nil
     }
 
-    /// Called after a job has run. `rest` is the part of it that is not done yet.
+    /// Called after a job has run. `rest` is the unfinished part of the job.
     package func end(for connection: ConnectionID, rest: Job?) {
         guard jobs[connection] != nil else { return }
         if let rest { jobs[existing: connection].prepend(rest) }
@@ -174,12 +178,14 @@ package final class TopicWork {
 
     // MARK: Backpressure
 
-    /// Called when a congested session gets a reply that lists `count` topics.
+    /// Counts the topics listed in a reply that the client has not read yet. Call it when a reply is sent to a
+    /// congested connection.
     func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
         unreadTopics[connection, default: 0] += count
     }
 
-    /// Whether the session must read its replies before it can start another wildcard subscription.
+    /// Whether the client's unread replies list too many topics. If so, its next wildcard subscription must wait until
+    /// the client has read those replies.
     func hasTooManyUnreadTopics(_ connection: ConnectionID) -> Bool {
         unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
     }
@@ -237,8 +243,9 @@ package final class TopicWork {
         _modify { yield &activations[existing: connection] }
     }
 
-    /// Adds a topic to the session's pending wildcard subscription, if that wildcard matches the topic and is still
-    /// collecting topics. Call this before the session starts to receive the topic.
+    /// Adds a topic to a wildcard subscription that the session is still setting up. Does nothing if the wildcard does
+    /// not match the topic, or if the subscription's list of topics is already complete. Call this before the session
+    /// starts to receive the topic's messages.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {

@@ -31,8 +31,8 @@ final class TopicWorker {
         self.deliverer = deliverer
     }
 
-    /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
-    /// iteration of the event loop has already processed its maximum number of topics.
+    /// Runs a session's job now, or queues it. The job must wait if the session has earlier jobs. It may also have to
+    /// wait if the event loop has already processed too many topics in this iteration.
     func runOrEnqueue(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
@@ -44,7 +44,7 @@ final class TopicWorker {
         scheduleTopicWork(&turn)
     }
 
-    /// Like ``runOrEnqueue(_:_:_:)``, for checking the permissions of a session.
+    /// Checks a session's permissions now, or queues the check. See ``runOrEnqueue(_:_:_:)``.
     func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         let followed = context.sessions[sessionIndex].feeds.keys.sorted()[...]
@@ -108,14 +108,14 @@ final class TopicWorker {
         }
     }
 
-    /// Does as much of a job as the work limit for this iteration of the event loop allows.
+    /// Works on a job until it is done, or until the event loop reaches its work limit for this iteration.
     ///
     /// - Returns: the rest of the job; nil if it is done.
     private func perform(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job? {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .startPostponed:
-            // While this job was queued, the session may have reached its limit of pending start positions again.
+            // Check the limit again: the session may have gained more `pendingStarts` while this job was in the queue.
             let isFull = subscriptionLifecycle.holdsTooManyStarts(sessionIndex)
             guard let id = topicWork.popPostponed(of: context.sessions[sessionIndex].connection, if: !isFull),
                 let filter = context.subscriptions[task: id]?.filter
@@ -145,8 +145,8 @@ final class TopicWorker {
         }
         // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
-        // The limit on pending start positions is checked only before the search for matching topics begins. Once
-        // begun, the search always runs to the end.
+        // If the session already has too many pending start positions, postpone the search for matching topics. Check
+        // this only before the first step (`last` is nil). A search that has begun always runs to the end.
         if last == nil,
             subscriptionLifecycle.holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection)
         {
@@ -180,7 +180,7 @@ final class TopicWorker {
         // Register the subscription now, so that it also covers topics that are created before the subscribe reply is
         // sent.
         let before = subscriptionLifecycle.register(task, sessionIndex, &turn)
-        // Scanning the cursors counts towards the work limit. About 16 entries cost as much as one topic.
+        // Charge the work limit for scanning the cursors. About 16 cursor entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
         topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
@@ -213,7 +213,7 @@ final class TopicWorker {
         return .continueActivation
     }
 
-    /// Adds a topic to the wildcard subscription that is becoming live.
+    /// Adds a matching topic to the wildcard subscription that is being set up.
     private func gather(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
         if let page = subscriptionLifecycle.page(of: task, topic) {
@@ -251,8 +251,8 @@ final class TopicWorker {
             &turn)
     }
 
-    /// Called after the reply to a wildcard subscription has been sent. Starts to deliver the messages of one matching
-    /// topic, which were held back until now.
+    /// Starts to deliver the messages of one topic that matches a wildcard subscription. The node holds these messages
+    /// back until it has replied to the subscribe request.
     private func release(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard feeds.reader(sessionIndex, topic)?.isHeld == true else {
             return subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
@@ -331,17 +331,17 @@ final class TopicWorker {
         return names.last == nil ? nil : .checkAccess(check)
     }
 
-    /// Ends subscriptions. For a subscription to one topic, delivery is updated immediately. For wildcard
-    /// subscriptions, the returned job updates the delivery of each matching topic.
+    /// Ends subscriptions. A subscription to one topic ends immediately. A wildcard can match many topics, so this
+    /// method returns a job that goes through those topics later.
     private func unsubscribe(
         _ filters: [TopicFilter], number: UInt64, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                // Keep a subscription that was requested after the unsubscribe, unless it is for a responder or group
-                // member. Those are cancelled too, because this unsubscribe may already make the other nodes forget
-                // them.
+                // If the client requested this subscription after the unsubscribe, keep it. The exceptions are
+                // responders and group members: the unsubscribe may make the other nodes forget them, so cancel them
+                // here too.
                 if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
                     continue
                 }
@@ -368,8 +368,8 @@ final class TopicWorker {
         return TopicWork.Leaving(filters: filters, reference: reference, topics: .among(followed[...], tree))
     }
 
-    /// Asks the log where a subscription starts in each of the given topics. The log is not asked if the subscription
-    /// wants only new messages.
+    /// Asks the log for the subscription's start position in each of the given topics. This step is skipped if the
+    /// subscription wants only new messages.
     ///
     /// - Returns: the topics that the session may read; nil if the subscription was refused.
     private func findStarts(
@@ -389,7 +389,7 @@ final class TopicWorker {
                 context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // Count the queued read separately from the task, because the read stays queued even if the task is
+            // Count the queued read too. It needs its own count, because it stays in the queue even if the task is
             // cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
@@ -399,11 +399,11 @@ final class TopicWorker {
         return found
     }
 
-    /// Delivers the pending messages of the given topics, so that a subscriber who is added next receives only newer
-    /// ones.
+    /// Delivers the pending messages of the given topics. A subscriber that is added afterwards then receives only
+    /// newer messages.
     ///
-    /// There may be too many pending messages to deliver at once. The new subscriber then also receives the remainder,
-    /// which was published while its request was waiting.
+    /// If too many messages are pending, some stay undelivered, and the new subscriber receives those too. They were
+    /// published while its request was waiting.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     private func advanceToHeads(_ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn) -> [TopicIndex]
@@ -429,7 +429,7 @@ final class TopicWorker {
                 + "subscribe without \"since\", or from the beginning")
     }
 
-    /// Handles the result of asking the log where a subscription starts in one topic.
+    /// Handles the log's answer to the question: where does this subscription start in the topic `name`?
     func resolved(
         _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -454,7 +454,7 @@ final class TopicWorker {
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 
-    /// Starts the queued read that finds where a subscription starts in one topic.
+    /// Finds a subscription's start position in one topic, by starting a read that was waiting in the queue.
     func readStart(
         _ start: ReadStart, of task: SubscribeTask.ID, in name: TopicName, generation: UInt32,
         _ sessionIndex: SessionIndex, _ turn: inout Turn

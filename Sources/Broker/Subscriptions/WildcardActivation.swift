@@ -1,9 +1,9 @@
 import Model
 
-/// A wildcard subscription that is becoming live, topic by topic.
+/// A wildcard subscription that is being activated. This takes three steps:
 ///
-/// 1. The shard finds the matching topics and gives the session a cursor in each. Messages of newly added topics are
-///    held back.
+/// 1. The shard finds the matching topics and gives the session a cursor in each. If the session did not follow a topic
+///    before, that topic's messages wait until step 3.
 /// 2. The client receives the subscribe reply with these cursors.
 /// 3. The shard starts to deliver the messages, one topic after another.
 struct WildcardActivation {
@@ -15,7 +15,7 @@ struct WildcardActivation {
     /// The topics found so far for the wildcard, ordered by name. Topics that were created during the search can be out
     /// of order. Some topics may have been deleted since they were found.
     private(set) var topics: [TopicIndex] = []
-    /// The entries of `topics` that the session still follows. The set is empty once the subscribe reply has been sent.
+    /// The topics in `topics` that the session still follows. This set is emptied when the subscribe reply is sent.
     private var gathered: Set<TopicIndex> = []
     /// The number of entries in `topics` whose delivery has started; nil until the subscribe reply is sent.
     private(set) var released: Int?
@@ -36,7 +36,8 @@ struct WildcardActivation {
         return true
     }
 
-    /// Removes a topic that the session no longer follows, because its index may be reused for another topic.
+    /// Removes a topic that the session no longer follows. This is necessary because another topic may later get the
+    /// same `TopicIndex`.
     mutating func forget(_ topic: TopicIndex) { gathered.remove(topic) }
 
     /// Ends the search for topics that match the wildcard. Returns the topics to list in the subscribe reply.

@@ -4,17 +4,19 @@
 /// Whenever a topic is created or changed, the loop must find and visit every matching subscription. A per-connection
 /// limit would not bound that work, because a user can open many connections.
 struct WildcardQuotas {
-    /// Bounds the time to search one user's wildcards. Their distinct shapes (arrangements of wildcards) may have at
-    /// most this many levels in total. Shapes with up to ``ConsumerLimits/shallowLevels`` levels are not counted.
+    /// Limits the time that it takes to match a topic against one user's filters. The *shape* of a filter is its
+    /// arrangement of wildcards. All the different shapes of one user may have at most this many levels in total.
+    /// Shapes with up to ``ConsumerLimits/shallowLevels`` levels are not counted.
     static let deepLevelsPerUser = 2_048
-    /// How many shapes a session can have before further ones count towards ``extraShapesPerUser``.
+    /// Each session may use this many wildcard shapes. Any further shapes count towards ``extraShapesPerUser``.
     static let freeShapesPerSession = 16
-    /// Each session gets ``freeShapesPerSession`` wildcard shapes for free. Beyond those, all sessions of one user
-    /// share this allowance. It bounds the number of subscriptions that can match one topic.
+    /// How many additional wildcard shapes the sessions of one user may have in total. The first
+    /// ``freeShapesPerSession`` shapes of each session are not counted. This limits the number of subscriptions that
+    /// can match one topic.
     static let extraShapesPerUser = 1_024
 
     private struct Usage {
-        /// The number of sessions that use each deep shape.
+        /// For each shape with more than ``ConsumerLimits/shallowLevels`` levels, the number of sessions that use it.
         var deepShapes: [String: Int] = [:]
         var deepLevels = 0
         var extraShapes = 0
@@ -23,7 +25,8 @@ struct WildcardQuotas {
     /// Contains only the users who use some of their quota.
     private var users: [String: Usage] = [:]
 
-    /// Returns the reason why a session may not add a new wildcard shape; nil if it may.
+    /// Checks whether a session may use a new shape (an arrangement of wildcards). Returns nil if it may, and otherwise
+    /// the refusal.
     ///
     /// - Parameter others: how many shapes the session already has.
     func refusal(of shape: String, besides others: Int, for user: String) -> Refusal? {
@@ -41,7 +44,8 @@ struct WildcardQuotas {
                 + "\(ConsumerLimits.shallowLevels) levels: use fewer levels")
     }
 
-    /// Counts a shape that is new to a session. `others` is the number of the session's other shapes.
+    /// Counts a shape (an arrangement of wildcards) that a session has just started to use. `others` is how many shapes
+    /// the session already had.
     mutating func insert(_ shape: String, besides others: Int, for user: String) {
         var usage = users.removeValue(forKey: user) ?? Usage()
         if others >= Self.freeShapesPerSession { usage.extraShapes += 1 }
@@ -52,7 +56,8 @@ struct WildcardQuotas {
         if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
     }
 
-    /// Stops counting a shape that a session no longer has. `others` is the number of the session's remaining shapes.
+    /// Call this when a session has no more filters of this shape (arrangement of wildcards). `others` is the number of
+    /// shapes that the session still has.
     mutating func remove(_ shape: String, besides others: Int, for user: String) {
         guard var usage = users.removeValue(forKey: user) else { return }
         if others >= Self.freeShapesPerSession { usage.extraShapes -= 1 }
@@ -63,7 +68,8 @@ struct WildcardQuotas {
         if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
     }
 
-    /// Returns a shape's number of levels if it exceeds ``ConsumerLimits/shallowLevels``; otherwise nil.
+    /// Returns the number of levels in a wildcard filter's shape. Returns nil if there are at most
+    /// ``ConsumerLimits/shallowLevels``.
     private static func deepLevels(in shape: String) -> Int? {
         let levels = SessionWildcards.levels(in: shape)
         return levels > ConsumerLimits.shallowLevels ? levels : nil

@@ -1,6 +1,7 @@
 import Model
 
-/// Holds back the writes to a table while the last value of a deleted row is read from the log.
+/// Deletes table rows. A delete event includes the row's last value, so that value must first be read from the log.
+/// Meanwhile, other writes to the table wait.
 final class RowDeleter {
     private let context: ShardContext
     private var rowDeletions: RowDeletions
@@ -12,7 +13,7 @@ final class RowDeleter {
 
     // MARK: Calls that are passed on to `RowDeletions`
 
-    /// Whether publishes to a table are waiting.
+    /// Whether publishes to a table must wait for a row deletion to finish.
     func isBlocking(_ table: TopicName) -> Bool { rowDeletions.isBlocking(table) }
 
     /// Whether a table accepts no more publishes for now.
@@ -20,18 +21,18 @@ final class RowDeleter {
 
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }
 
-    /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
-    /// local sequence number `last`.
+    /// Starts to read the rows that are waiting to be deleted. Each row is read with the value that it had at the local
+    /// sequence number `last`.
     func readRows(of table: TopicName, through last: UInt64, _ turn: inout Turn) {
         rowDeletions.readRows(of: table, through: last, context.topics, &turn)
     }
 
-    /// Handles the result of reading a row, and returns the publishes that no longer have to wait.
+    /// Handles the result of reading a row. Returns the waiting messages that can now be published.
     func rowRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName) -> PublishBatch {
         rowDeletions.rowRead(id, result, of: table, &context.sessions)
     }
 
-    /// Refuses the publishes that are queued for a table. Called when the table is deleted, or replaced by a topic that
-    /// another node created at the same time.
+    /// Refuses the publishes that are queued for a table. Called when the table is deleted. Also called when two nodes
+    /// have created the same topic name at the same time, and the other node's topic replaces the table.
     func tableEnded(_ table: TopicName, _ turn: inout Turn) { rowDeletions.tableEnded(table, &context.sessions, &turn) }
 }

@@ -1,9 +1,9 @@
 import Model
 
-/// The publishes to one table that are waiting for a row deletion. The delete event must include the row's last value,
-/// so a deletion first has to read the row from the log.
+/// The publish requests for one table that are waiting for a row deletion. The delete event must include the row's last
+/// value, so a deletion first has to read the row from the log.
 ///
-/// Later publishes to the table wait behind the deletion, so that all are sequenced in the order of their arrival.
+/// Later requests for the table wait behind the deletion, so that all are sequenced in the order of their arrival.
 struct RowDeletionQueue {
     private struct Item {
         var draft: Draft
@@ -28,7 +28,7 @@ struct RowDeletionQueue {
 
     var isEmpty: Bool { items.isEmpty }
 
-    /// Whether the queue accepts no more publishes for now.
+    /// Whether the queue has reached its limit, in number of publishes or in bytes.
     var isFull: Bool { items.count >= Self.limit.count || byteCount >= Self.limit.bytes }
 
     /// The waiting publishes, in order.
@@ -39,8 +39,8 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// Returns the queue index and the row key of each deletion whose row can be read now. A deletion must wait while
-    /// an earlier publish in the queue has the same key.
+    /// The deletions that can now read the row that they will delete, each with its queue index and row key. A deletion
+    /// must wait while an earlier item in the queue has the same key.
     var readable: [(index: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { index, item in

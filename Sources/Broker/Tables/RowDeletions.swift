@@ -1,7 +1,7 @@
 import Model
 
-/// Holds back publishes to a table while one of its rows is being deleted. The deletion takes time because the row must
-/// first be read from the log: the delete event includes the row's last value.
+/// While a row is being deleted, delays the messages that are published to its table. The delete event includes the
+/// row's last value, so the node must first read the row from the log.
 package struct RowDeletions {
     private let readBytes: Int
     /// A table has a queue only while a publish is waiting.
@@ -10,7 +10,7 @@ package struct RowDeletions {
     /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
     package init(readBytes: Int) { self.readBytes = readBytes }
 
-    /// Whether publishes to a table are waiting. Later publishes must then wait too.
+    /// Whether any writes to this table are waiting for a row to be deleted. New writes must then wait too.
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
 
     /// Whether a table accepts no more publishes for now.
@@ -34,8 +34,9 @@ package struct RowDeletions {
         }
     }
 
-    /// Handles the result of reading a row, and returns the publishes that no longer have to wait. If the row was not
-    /// found or the read failed, the deletion still proceeds, but its event lacks the row's last value.
+    /// Called when the last value of a row has been read, so that the row can be deleted. Returns the queued writes
+    /// that can now proceed. If the row was not found or the read failed, the row is still deleted, but the delete
+    /// event lacks the last value.
     package mutating func rowRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName, _ sessions: inout Sessions
     ) -> PublishBatch {
@@ -55,11 +56,11 @@ package struct RowDeletions {
         return batch
     }
 
-    /// Refuses the publishes that are queued for a table. Called when the table is deleted, or replaced by a topic that
-    /// another node created at the same time.
+    /// Refuses the publishes that are queued for a table. Called when the table is deleted. Also called when two nodes
+    /// have created the same topic name at the same time, and the other node's topic replaces the table.
     ///
-    /// The publishes must not go to a new topic with the same name, because the wrong users could read them there. That
-    /// topic may have other permissions, or be a stream without per-row access control.
+    /// The publishes must not go to a new topic with the same name, because the wrong users could read them there. The
+    /// new topic may have other permissions. It may also be a stream, which has no access control for single rows.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)

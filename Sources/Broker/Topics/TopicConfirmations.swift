@@ -7,35 +7,36 @@ import Model
 /// public.
 ///
 /// A peer has confirmed a write when both of these are true:
-/// - The peer has received the write, and so checks permissions against it.
-/// - This node has every registry record that the peer wrote before then, so no conflicting write is still on its way.
+/// - The peer has received the write, and so uses the new permissions.
+/// - This node has every registry record that the peer wrote up to that moment. So no conflicting write is still on its
+///   way.
 ///
 /// Confirmation happens in rounds, one at a time. Each round sends a ``RegistryProbe`` to the peers, and covers all
 /// writes that were made before the round began.
 ///
 /// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
 /// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
-/// waits longer and then fails. If it succeeded, the client might publish secrets that others can still read on the
-/// slow peer.
+/// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
+/// still lets others read them.
 struct TopicConfirmations {
     private var round: Round?
-    /// The writes that were made after the current round began.
+    /// The writes that wait for the next round of confirmation, because the current round had already begun.
     private var waiting: [Write] = []
-    /// The latest unanswered write of each connection to each topic. It is used to tell a real conflict from a
-    /// connection that overwrites its own earlier write.
+    /// For each connection and topic, the latest write that has not been answered yet. A client may overwrite its own
+    /// earlier write, and that must not be reported as a conflict.
     private var latest: [Key: Write] = [:]
-    /// For each connection and topic, a local sequence number. The connection's writes up to this number have been
-    /// overridden by another client.
+    /// For each connection and topic, the local sequence number of the last write that another client has overwritten.
+    /// The connection's earlier writes to that topic count as overwritten too.
     private var overriddenThrough: [Key: UInt64] = [:]
-    /// The peers that recently failed to confirm writes in time. Each is not asked again until the given time.
+    /// The peers that recently failed to confirm writes in time. The value says when this node may ask the peer again.
     private var lagging: [NodeID: MonotonicTime] = [:]
 
     /// How long to wait for the peers to confirm a write. Slower peers are skipped.
     private static let timeout = Duration.seconds(2)
     /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
-    /// After a peer times out, writes do not wait for it for this long. Otherwise a peer with a full disk would delay
-    /// every write.
+    /// How long writes stop waiting for a peer that has timed out. Without this pause, a peer with a full disk would
+    /// delay every write.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes. It doubles with each probe.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -46,7 +47,7 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// Whether the write sets a private permission mask that may take rights away.
+        /// Whether the write gives the topic private permissions that may take rights away from someone.
         let removesRights: Bool
         /// True if the wait timed out while the confirmation of a reachable peer was still missing.
         var isInDoubt = false
@@ -74,13 +75,13 @@ struct TopicConfirmations {
     private struct Round {
         let id: RequestID
         let writes: [Write]
-        /// The position of this node's last registry record when the round began.
+        /// The position of this node's newest registry record at the start of this round of confirmations.
         let position: UInt64
         let start: MonotonicTime
         let restrictsAccess: Bool
-        /// The peers that have not confirmed the round. Each peer goes through two steps:
-        /// 1. The value is nil while this node waits to hear that the peer has its records up to `position`.
-        /// 2. The value is the peer's answer while this node waits to receive the peer's own records.
+        /// The peers that have not confirmed the round. For each peer, this node waits for two things in turn:
+        /// 1. The peer's answer that it has this node's records up to `position`. Until then, the value is nil.
+        /// 2. The peer's own records. Meanwhile, the value holds the peer's answer.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
@@ -115,17 +116,18 @@ struct TopicConfirmations {
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
-    /// Handles a confirmation request (a probe) that did not reach its peer.
+    /// Called when a probe (a request to confirm topic changes) did not reach its peer.
     ///
-    /// Normally, the round keeps waiting, because the cause may be just a full send queue. But if the cluster has a
-    /// node that is too old to understand probes, the round stops waiting for that peer.
+    /// Normally this node keeps waiting for the peer, because the send queue may just have been full. It stops waiting
+    /// only if some node in the cluster is too old to understand probes.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
         turn.schedule(.topicConfirmations, at: .zero)
     }
 
-    /// Begins a round, or continues the current one. If the round ends, returns its writes; otherwise an empty array.
+    /// Begins a round of confirmation, or continues the current one. If the round ends, returns the writes that it
+    /// covered. Otherwise returns an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
@@ -153,9 +155,9 @@ struct TopicConfirmations {
         return []
     }
 
-    /// Forgets a write whose round has ended. Returns a refusal in these cases:
-    /// - Another client's write has overridden it.
-    /// - It restricts access, and a reachable peer has not confirmed it.
+    /// Stops tracking a write after the wait for the peers' confirmations has ended. Returns a refusal in these cases:
+    /// - Another client has overridden the write.
+    /// - The write restricts access, and a reachable peer has not confirmed it.
     ///
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
@@ -171,8 +173,8 @@ struct TopicConfirmations {
             guard write.isInDoubt, write.restrictsAccess else { return nil }
             return write.removesRights ? .unconfirmedPermission(name) : .unconfirmedCreation(name)
         }
-        // The client lost a race to create the topic. Report `topicExists`, as a retry would. Clients that create their
-        // topic without checking first already expect this error.
+        // Another client created the topic at the same time, and won. Report `topicExists`, because clients already
+        // expect this error when they create a topic. A retry would get the same error.
         if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
         return .changedConcurrently(name)
     }
@@ -199,21 +201,21 @@ extension PermissionMask {
 }
 
 extension TopicDefinition {
-    /// Whether both definitions have the same values for the properties that are fixed at creation. If so, two nodes
-    /// can create the topic at the same time, and both requests succeed.
+    /// Whether the two definitions agree on everything that cannot change after creation. When two nodes create the
+    /// same topic at once, both requests succeed if their definitions agree in this way.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
     }
 }
 
 extension Refusal {
-    /// The error for a client whose registry write was overridden by another client.
+    /// The error for a client whose change to a topic was overridden by someone else at the same time.
     package static func changedConcurrently(_ name: TopicName) -> Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error when a client has created a private topic, but a peer has not confirmed it in time. Another user may
-    /// have created a topic with the same name on that peer.
+    /// The error for a client that has created a private topic, if a peer does not confirm the creation in time. The
+    /// topic may not be private, because another user may have created a topic with the same name on that peer.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
@@ -234,10 +236,10 @@ package struct RegistryProbe: Equatable, Sendable {
     let peer: NodeID
     let position: UInt64
 
-    /// Builds the answer to this probe. Runs on the peer, with the peer's `ledger`.
+    /// Builds the answer to this probe. The peer that received the probe calls this method with its own `ledger`.
     func answer(from ledger: any Ledger) -> RegistryProgress {
-        // The order matters: check for the sender's records first, then read this node's position. This way, the
-        // position includes every record that this node wrote before the sender's records arrived.
+        // The order matters. First check whether the sender's records have arrived, and only then read this node's own
+        // position. The answer then covers every record that this node wrote before those records arrived.
         let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
             probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,
@@ -251,7 +253,7 @@ package struct RegistryProgress: Equatable, Sendable {
     /// Whether the peer has the records that the probe asks about.
     let isCaughtUp: Bool
     let origin: Origin
-    /// The position of the peer's own last registry record.
+    /// The position of the last registry record that the peer itself wrote.
     let position: UInt64
 }
 

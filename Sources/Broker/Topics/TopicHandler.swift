@@ -2,7 +2,8 @@ import Model
 
 /// Creates, changes, deletes, lists and describes topics for clients.
 ///
-/// It only writes a change to the ledger. ``TopicUpdater`` applies the change when its record is delivered.
+/// This handler does not apply a change itself. It writes a record of the change to the ledger. ``TopicUpdater``
+/// applies the change when that record is delivered.
 final class TopicHandler {
     private let context: ShardContext
     private let authorizer: Authorizer
@@ -30,7 +31,8 @@ final class TopicHandler {
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = context.access.reservation(of: create.name, for: session.principal)
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
-        // A topic gets all groups of an admin, even if the admin creates it for another user.
+        // If an admin creates the topic, it gets all groups that the admin belongs to. That is true even if another
+        // user will own the topic.
         let groups = session.principal.groups(
             forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
@@ -71,7 +73,8 @@ final class TopicHandler {
     /// Creates a topic if the session may do so.
     ///
     /// - Parameter channel: the options of a subscription, which can give the session extra rights on the topic.
-    /// - Returns: false only if the topic exists but this event loop has not learned about it yet.
+    /// - Returns: false if the topic exists but this event loop has not learned about it yet. Otherwise true, even if
+    ///   the topic could not be created.
     func createOnFirstUse(
         _ name: TopicName, toDo action: AccessAction, _ defaults: TopicDefaults?, grant channel: ChannelOptions?,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -98,8 +101,8 @@ final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
-        // Some protocols check their clients with their own access rules (delegated rights). Those clients could create
-        // topics with any names. To leave room for other users, apply half the usual topic limit to them.
+        // Some protocols check their clients with their own access rules (delegated rights). Such a client could create
+        // topics with any name, and use up the topic limit. So it gets only half the usual limit.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -139,9 +142,9 @@ final class TopicHandler {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
         guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
-        // The new topic copies its permissions from this node's view of the old one, so that view must be current. A
-        // node that cannot reach a majority may have missed that the topic became private. It would then make the topic
-        // public again.
+        // The new topic gets the old topic's permissions, as this node knows them. If this node cannot reach a
+        // majority, those permissions may be out of date. Replacing the topic could then turn a private topic into a
+        // public one.
         guard context.peers.reachable.count + 1 > context.ledger.memberCount / 2 else {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
@@ -174,8 +177,9 @@ final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // Setting the same private permissions again also counts as removing rights. The client may be retrying a
-        // change that the peers did not confirm the first time.
+        // If a change removes rights and a reachable peer does not confirm it, the client gets an error and may retry.
+        // The retry sets the same private permissions again. It must be checked in the same way, so it also counts as
+        // removing rights.
         let old = definition.settings.permission
         let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
@@ -285,9 +289,10 @@ final class TopicHandler {
         return nil
     }
 
-    /// Checks a request to create a topic whose name the configuration reserves for another user. The request may do no
-    /// more than a first publish would do. So it must ask for a stream with the configured settings, and the client
-    /// must be allowed to publish to it.
+    /// Checks a request to create a topic that the configuration reserves for another user.
+    ///
+    /// The client could also create this topic by publishing to it, and the request must not allow more than that. So
+    /// the client needs permission to publish, and the topic must be a stream with the configured settings.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {

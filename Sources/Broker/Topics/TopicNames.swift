@@ -6,8 +6,8 @@ import Model
 struct TopicNames {
     static let pieceLimit = 512
 
-    /// The topics in the order of their names, split into non-empty arrays. The arrays hold definitions instead of
-    /// names to save memory: a definition is a shared reference, and takes a third of the size of a name.
+    /// The topics, sorted by name and split into non-empty arrays. To save memory, the arrays store each topic's
+    /// ``TopicDefinition``, not its name. A definition is only a reference, so it takes a third of the space.
     private var pieces: [[TopicDefinition]] = []
 
     mutating func insert(_ topic: TopicDefinition) {
@@ -27,7 +27,7 @@ struct TopicNames {
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
 
-    /// Stores the new definition of a topic, so that the old one can be freed.
+    /// Replaces the stored definition of a topic. Otherwise, this list would keep the old definition in memory.
     mutating func replace(_ topic: TopicDefinition) {
         if let (piece, index) = location(of: topic.name) { pieces[piece][index] = topic }
     }
@@ -39,7 +39,7 @@ struct TopicNames {
         return pieces[piece][index].name == name ? (piece, index) : nil
     }
 
-    /// Calls `body` with each name from `first` on, in order, until it returns false.
+    /// Calls `body` with each name in order, starting at `first`. Stops when `body` returns false.
     func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
         var piece = Self.position(in: pieces) { $0.last!.name.text.precedes(first) }
         guard piece < pieces.count else { return }
@@ -52,7 +52,7 @@ struct TopicNames {
         }
     }
 
-    /// Some of the names that match a filter, in order.
+    /// One page of a sorted list of the names that match a filter.
     struct Portion {
         var names: [TopicName] = []
         /// How many names were checked.
@@ -79,8 +79,8 @@ struct TopicNames {
                 return false
             }
         }
-        // For the filter "a/#", start at a string that sorts just before "a/". Swift normalizes Unicode when it
-        // compares strings, so a name that begins with "a/" may sort before "a/" and would be missed.
+        // For the filter "a/#", start slightly before "a/". Starting exactly at "a/" could miss a name. Swift
+        // normalizes Unicode when it compares strings, so a name that begins with "a/" can sort before "a/" itself.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

@@ -15,8 +15,8 @@ package struct TopicRanking: Sendable {
 
     private let order: Order
     private let limit: Int
-    /// The first sample of each topic's number of published messages. The message rate is calculated from the growth
-    /// since that sample.
+    /// For each topic, its message count when it was first measured, and the time of that measurement. The message rate
+    /// is calculated from how much the count has grown since then.
     private var baselines: [TopicName: (published: Double, time: MonotonicTime)] = [:]
     /// The highest-ranking topics so far, highest value first. Topics with equal values stay in the order in which they
     /// were added.
@@ -29,7 +29,8 @@ package struct TopicRanking: Sendable {
         self.limit = limit
     }
 
-    /// Records the first sample of each topic's message count. A topic that was never sampled has a rate of 0.
+    /// Records each topic's current message count, from which its rate is computed later. A topic without such a count
+    /// has a rate of 0.
     package mutating func addBaselines(_ topics: [TopicDescription], at now: MonotonicTime) {
         for topic in topics { baselines[topic.definition.name] = (Self.published(to: topic), now) }
     }

@@ -6,7 +6,7 @@ import Model
 /// has readers is kept in `Audience`.
 package struct TopicState {
     var definition: TopicDefinition
-    /// nil while nobody on this loop reads the topic.
+    /// The topic's readers on this loop; nil while there are none.
     private var audience: Boxed<Audience>?
     /// The local sequence number of the last message that this loop has delivered.
     var lastSequence: UInt64
@@ -15,8 +15,8 @@ package struct TopicState {
     var retainedSequence: UInt64 = 0
     /// For each partition, the last offset that this loop has delivered.
     var delivered: Heads
-    /// Whether read access must be checked for each message. This applies to the topic that reports on scheduled jobs,
-    /// and to tables with rows that only certain users may read.
+    /// Whether read access must be checked for each message. This is true for `$schedules`, and for tables with rows
+    /// that only certain users may read.
     var isRestricted: Bool
     /// Whether the topic's messages are numbered in the order in which they reach this node. See ``NumberedHistory``.
     var isNumbered = false
@@ -83,7 +83,8 @@ extension TopicState {
         }
     }
 
-    /// Write access to `audience`. It allocates the storage on demand, and frees it when no readers are left.
+    /// Use this property to change `audience`. It allocates the storage on demand, and frees the storage when no
+    /// readers are left.
     private var editedAudience: Audience {
         get { audience?.value ?? Audience() }
         _modify {
@@ -93,7 +94,7 @@ extension TopicState {
         }
     }
 
-    /// The list of live receivers that get every message; nil if there are none.
+    /// The list of subscribers that have caught up and get every new message; nil if there are none.
     var list: ListID? {
         get { audience?.value.list }
         set { editedAudience.list = newValue }
@@ -113,8 +114,8 @@ extension TopicState {
 
     var hasSelective: Bool { audience?.value.selective.isEmpty == false }
 
-    /// The offsets of messages that this loop skipped instead of delivering, such as duplicates. The receivers in
-    /// `list` have not been told about these offsets yet.
+    /// The offsets of messages that this loop did not deliver, such as duplicates. The receivers in `list` still have
+    /// to be told that these offsets were skipped.
     var silent: Cursor {
         get { audience?.value.silent ?? Cursor() }
         _modify { yield &editedAudience.silent }

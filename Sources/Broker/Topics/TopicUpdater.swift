@@ -34,7 +34,7 @@ final class TopicUpdater {
         if let after = transition.after { create(after, heads: transition.heads, &turn) }
     }
 
-    /// Adds a new topic. Every session with a matching wildcard follows it from its beginning.
+    /// Adds a new topic. Every session with a matching wildcard follows the topic from its first message on.
     private func create(_ definition: TopicDefinition, heads: Cursor, _ turn: inout Turn) {
         let topic = context.topics.insert(definition, heads: heads)
         groups.topicCreated(definition.name)
@@ -44,9 +44,9 @@ final class TopicUpdater {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         subscriptionLifecycle.joinWaiting(topic, &turn)
-        // Clients can join a topic's presence before the topic exists. Some of them may since have left, or may not be
-        // allowed to read the new topic. Announce their departures now, so that the topic's owner never sees their
-        // presence state.
+        // Clients can be present under a topic's name before the topic exists. Some may have left, or may not be
+        // allowed to read the new topic. The rate limit can delay the announcement that they are gone. Announce it now,
+        // so that the new topic's owner never sees their presence state.
         presence.announceDepartures(from: definition.name, &turn)
     }
 
@@ -80,7 +80,7 @@ final class TopicUpdater {
         joinFollowersOfWildcards(topic, isNew: false, &turn)
     }
 
-    /// Makes sessions stop following and querying a topic that they may no longer read.
+    /// Checks which sessions may still read a topic. For those that may not, stops the topic's deliveries and queries.
     private func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in context.topics[topic].followerSessions {
             subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn)

@@ -47,8 +47,8 @@ package struct Topics {
     /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the whole struct.
     mutating func indexWithoutCopying(of name: TopicName) -> TopicIndex? { index(of: name) }
 
-    /// Marks messages that nobody on this loop reads as delivered, which is several times faster than normal delivery.
-    /// Starts at the index `start`, and stops at the first record that needs normal delivery.
+    /// Skips messages that have no reader on this loop, and marks them as delivered. Skipping is several times faster
+    /// than normal delivery. Starts at the index `start`, and stops at the first record that needs normal delivery.
     ///
     /// - Returns: the index of that record, or the end of the batch.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int) -> Int {

@@ -46,8 +46,8 @@ package struct InterestAnnouncements {
     /// Whether any change is still unconfirmed.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Records that a peer has confirmed `version` of this node's subscribed filters. The peer now forwards the
-    /// matching messages.
+    /// Records that a peer has confirmed this node's list of subscribed filters, up to `version`. The peer now forwards
+    /// the matching messages.
     package mutating func confirmed(_ version: UInt64, by peer: NodeID) {
         forwarding[peer] = max(forwarding[peer] ?? 0, version)
     }

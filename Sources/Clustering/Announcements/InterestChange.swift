@@ -1,6 +1,6 @@
 import Model
 
-/// Topic filters that the subscribers of one event loop have started or stopped using.
+/// A change to the topic filters that are in use on one event loop: which filters were added, and which were removed.
 package struct InterestChange: Sendable {
     package let loop: Int
     /// An id that the event loop has chosen for this change.

@@ -1,12 +1,12 @@
 import Model
 
-/// The versioned set of topic filters that this node's clients use to subscribe to in-memory topics. The set is
-/// announced to peers.
+/// The topic filters with which this node's clients subscribe to in-memory topics. The node announces this set to its
+/// peers. Each change gives the set a new version number.
 struct LocalInterest {
     private var counts: [TopicFilter: Int] = [:]
-    /// For each filter, the version of the set in which the filter was added.
+    /// For each filter, the first version of the set that contained it.
     private var since = FilterTree<UInt64>()
-    /// The version of the empty set, with which every node starts.
+    /// Every node starts with no filters. This is the version of that empty set.
     static let emptyVersion: UInt64 = 1
     /// Incremented with each change of the set.
     private(set) var version = emptyVersion
@@ -37,7 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Returns the version that added the oldest filter matching `topic`, or nil if no filter matches.
+    /// Finds the oldest filter that matches `topic`. Returns the first version of the set that contained this filter,
+    /// or nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

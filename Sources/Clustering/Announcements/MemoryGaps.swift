@@ -18,13 +18,13 @@ package struct MemoryGaps {
     /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
 
-    /// Records that this node is missing some of a partition's messages up to `offset`, so that they can be fetched. If
+    /// Notes that this node lacks some of a partition's messages up to `offset`, so that it can fetch them later. If
     /// there are too many gaps already, reports the messages as lost instead.
     ///
     /// - Parameters:
-    ///   - record: the out-of-order record that revealed the gap, if any. It is buffered.
-    ///   - run: the current process of the publishing node. The call does nothing if another process wrote the
-    ///     partition.
+    ///   - record: the record that arrived too early and so revealed the gap, if any. It is buffered.
+    ///   - run: the process that is now running on the publishing node. If the partition belongs to a different
+    ///     process, this method does nothing.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -43,7 +43,8 @@ package struct MemoryGaps {
         return true
     }
 
-    /// Extends the deadline of a gap, because a new record of its partition has arrived.
+    /// Called when a new record of a partition has arrived. If this node is waiting for missing records of that
+    /// partition, extends the deadline for them.
     package mutating func progressed(_ memoryPartition: MemoryPartition, at now: MonotonicTime) {
         origins[memoryPartition.partition.origin.node]?.progressed(
             memoryPartition, deadline: now + settings.fetchTimeout)
@@ -88,8 +89,8 @@ package struct MemoryGaps {
         return true
     }
 
-    /// The next partition to fetch from a node, and this node's last offset in that partition. Returns nil if a fetch
-    /// is running or nothing can be fetched.
+    /// Chooses the next partition to fetch from `node`. Returns that partition, and the offset after which the fetch
+    /// starts. Returns nil if a fetch is already running, or if there is nothing to fetch.
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {
@@ -128,7 +129,8 @@ package struct MemoryGaps {
         return givenUp
     }
 
-    /// Passes the buffered out-of-order records to the ledger, and reports the missing messages as lost.
+    /// Stops waiting for the missing messages, and reports them as lost. Passes the records that came after the gap to
+    /// the ledger.
     private func giveUp(_ gap: OriginGaps.Gap, at memoryPartition: MemoryPartition, in turn: inout ReplicationTurn) {
         for record in gap.early {
             guard let message = record.message else { continue }

@@ -25,8 +25,8 @@ struct OriginGaps {
 
     var isEmpty: Bool { gaps.isEmpty }
 
-    /// Records that a partition's messages are missing up to `highWatermark`. Returns false if that would exceed
-    /// `limit` partitions with missing messages.
+    /// Notes that this node lacks messages of a partition, up to `highWatermark`. At most `limit` partitions are
+    /// tracked. Returns false if there is no room for this one.
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if let known = gaps[memoryPartition]?.highWatermark {
             gaps[memoryPartition]?.highWatermark = max(known, highWatermark)
@@ -55,8 +55,9 @@ struct OriginGaps {
         return records
     }
 
-    /// Starts to fetch the next partition, and returns it with this node's last offset in it. Returns nil if a fetch is
-    /// running or nothing can be fetched.
+    /// Chooses the next partition whose missing messages should be fetched, and notes that the fetch has started.
+    /// Returns the partition and the last offset that this node has in it. Returns nil if another fetch is running, or
+    /// if there is nothing to fetch.
     mutating func startFetch(timeout: Duration, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {

@@ -3,9 +3,10 @@ import Model
 /// Tracks which clients are present or typing in each topic. Each node announces its own clients, and a peer's
 /// announcements are kept while that peer is considered alive.
 ///
-/// Announcements travel separately from topic changes and can overtake them. If the change makes a topic private, this
-/// could leak who is in the topic. Each entry for a member or typing user therefore carries the ``TopicVersion`` known
-/// to its sender, and the receiver holds the entry back until it knows that version too.
+/// Suppose that a topic is made private, and then a client joins it. A peer may hear about the client first, because
+/// announcements travel separately from topic changes. That peer would still treat the topic as public, and could
+/// reveal who is in it. To prevent this, each entry for a member or typing user carries the ``TopicVersion`` that the
+/// sender knew. The receiver holds the entry back until it knows that version too.
 ///
 /// Deleting a topic removes its entries.
 package struct PresenceAnnouncements {
@@ -16,8 +17,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// The event loops that are waiting for their presence changes to reach all reachable members. `version` is the
-    /// version of the presence set that includes those changes. Ordered by `version`.
+    /// The event loops that are waiting until all reachable nodes have received their presence changes. Each loop waits
+    /// for a `version` of this node's presence set. The lowest version comes first.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -38,10 +39,12 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// Returns the updates for a peer that has version `told` of this node's presence set. These are the changes since
-    /// that version, or the whole set if some of the changes are no longer kept.
+    /// Returns the updates that a peer needs for its copy of this node's presence set. Normally these are only the
+    /// changes. If this node no longer has all of those changes, it returns the whole set.
     ///
-    /// - Parameter wireVersion: the version of the wire format that the peer supports.
+    /// - Parameters:
+    ///   - told: the version of the peer's copy.
+    ///   - wireVersion: the version of the wire format that the peer supports.
     package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
         if told > 0, let changes = local.changes(after: told) {
             var base = told
@@ -113,8 +116,8 @@ package struct PresenceAnnouncements {
     ) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         for change in changes {
-            // This change replaces any older entry for the same key that is still waiting to be applied. An entry that
-            // was already applied stays visible for now.
+            // If an older entry for this key is still waiting to be applied, discard it. This step does not remove an
+            // entry that is already visible.
             peers[peer]?.discardHeld(change.key)
             switch change.standing(topics) {
             case .current: shifts += apply([change], of: peer)
@@ -140,8 +143,8 @@ package struct PresenceAnnouncements {
         if what == .updated, key.scope.kind.isShownToReaders, previous?.looksLike(entry) == true { return nil }
         var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
         guard key.scope.kind == .member else { return shift }
-        // Count the new entry before removing the old one. Otherwise the user's count could drop to zero, and a change
-        // of state would be reported as leaving.
+        // Add the new entry before removing the old one. Otherwise, the user could briefly have no entries, and would
+        // be reported as having left.
         if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
         if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
@@ -149,16 +152,18 @@ package struct PresenceAnnouncements {
 
     // MARK: Changes to topics
 
-    /// Updates presence after a record has changed the registry. Removes the entries of a deleted topic, and applies
-    /// the entries that were waiting for this record.
+    /// Updates presence after a record has created, changed or deleted a topic.
+    ///
+    /// If the topic was deleted, removes its presence entries. Also applies any entries that were held back because
+    /// they arrived before this record.
     package mutating func registryChanged(by item: Sequenced, topics: TopicLookup) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         var name = item.transition?.name
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // Entries may be waiting for this record even if it only repeats the topic's current settings. Such a record
-        // has no `transition`, so take the topic's name from its body.
+        // A record that only repeats a topic's current settings has no `transition`. Presence entries may still be
+        // waiting for that record, so take the topic's name from the record's body.
         if case .topic(let change) = item.record.body { name = change.name }
         // After a purge, a deletion record may hold only a hash of the topic's name. Search the waiting entries for a
         // name with that hash.
@@ -173,8 +178,8 @@ package struct PresenceAnnouncements {
         return shifts
     }
 
-    /// Removes the members and typing users of a topic. Keeps those of a newer topic with the same name, which has a
-    /// generation above `generation`.
+    /// Removes the members and typing users of a topic, up to and including `generation`. If the topic has since been
+    /// created again, the new topic keeps its entries.
     private mutating func removeEntries(
         of name: TopicName, through generation: UInt32, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -202,7 +207,7 @@ package struct PresenceAnnouncements {
     /// The number of different users among a topic's members, across all nodes.
     package func userCount(in topic: TopicName) -> Int { users.count(in: topic) }
 
-    /// Returns a `joined` change for every entry of every peer. None of these changes sets `isNewUser`.
+    /// Returns the presence entries of all peers, each as a `joined` change. `isNewUser` is always false.
     package var peerEntries: [PresenceShift] {
         peers.sorted { $0.key < $1.key }.flatMap { node, peer in
             peer.set.sorted.map {
@@ -255,8 +260,8 @@ extension PresenceChange {
         return isReached ? .current : .early(entry)
     }
 
-    /// Tags a local client's presence change with the current version of its topic. Returns a removal instead if the
-    /// topic has been deleted.
+    /// Adds the topic's current version to a presence change from one of this node's clients. If the topic has been
+    /// deleted, returns a change that removes the client's entry instead.
     fileprivate func withTopicVersion(_ topics: PresenceAnnouncements.TopicLookup) -> PresenceChange {
         guard case .set(let key, var entry) = self, key.scope.kind.isShownToReaders else { return self }
         if case .obsolete = standing(topics) { return .remove(key) }
@@ -266,8 +271,9 @@ extension PresenceChange {
 
     /// Converts the change to a form that a peer with wire format `version` can read.
     ///
-    /// An unsupported change becomes a removal that has no effect. Omitting it would put the nodes out of step, because
-    /// each change increments the version of the presence set.
+    /// If the peer does not support the change, it gets a placeholder instead: the removal of an entry that does not
+    /// exist. The change cannot simply be left out, because both nodes count the changes to get the version of the
+    /// presence set.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

@@ -37,8 +37,8 @@ struct PresenceSet: Equatable {
         }.sorted { $0.key < $1.key }
     }
 
-    /// Returns the changes that remove the members and typing users of a topic. Skips those of a newer topic with the
-    /// same name, which has a generation above `generation`.
+    /// Returns the changes that remove the members and typing users of a topic. Keeps any entry whose generation is
+    /// above `generation`, because it belongs to a newer topic with the same name.
     func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
         [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
             let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in
@@ -91,15 +91,15 @@ struct PeerPresence {
     private(set) var set = PresenceSet()
     /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
-    /// Entries that arrived before a topic change that they depend on, keyed by the topic's name. They move to `set`
-    /// once that change arrives.
+    /// Presence entries that arrived too early, keyed by topic name. Each one depends on a change to its topic that
+    /// this node has not received yet. When the change arrives, the entry moves to `set`.
     private var held: [TopicName: [PresenceKey: PresenceEntry]] = [:]
     private var heldCount = 0
     /// The topic names in `held`, keyed by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries kept for one peer. Further entries are ignored. Entries that are waiting
-    /// for a topic change have a separate limit of the same size.
+    /// The maximum number of presence entries kept for one peer. Further entries are ignored. The entries in `held` are
+    /// counted separately, against the same limit.
     static let entryLimit = 524_288
 
     /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
@@ -152,10 +152,11 @@ struct PeerPresence {
         heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
     }
 
-    /// Looks up a topic's name by its hash. Finds only topics for which entries are waiting to be applied.
+    /// Returns the name of the topic with this fingerprint (hash). Searches only the topics in `held`.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
-    /// The held-back entries that may be waiting for a change to this topic, sorted by key.
+    /// Returns the presence entries that are not applied yet and may be waiting for a change to this topic. They are
+    /// sorted by key.
     func heldChanges(concerning name: TopicName) -> [PresenceChange] {
         let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
         return changes.sorted { $0.key < $1.key }.map { .set($0.key, $0.value) }

@@ -2,12 +2,12 @@ import Model
 
 /// The subscriber counts that a node sends to its peers, and the time until the next report.
 ///
-/// Reports are encoded and decoded on the control thread, which delays replication. For that reason their size is
+/// The control thread encodes and decodes the reports, and replication has to wait meanwhile. So a report's size is
 /// limited, and a node with many subscribed topics reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.
     package static let maximumTopics = 30_000
-    /// The maximum size of a report in bytes. The topics with the fewest subscribers are left out.
+    /// The maximum size of a report in bytes. If not all topics fit, those with the fewest subscribers are left out.
     package static let maximumBytes = LaneItem.wholeBytes
     /// The longest time between two reports, in seconds.
     package static let maximumInterval = 10
@@ -29,7 +29,7 @@ package struct SubscriberCountReport: Sendable {
         interval = min(Self.maximumInterval, 1 + bytes / Self.bytesPerSecond)
     }
 
-    /// The largest counts that fit into a report.
+    /// Selects the topics with the most subscribers, as many as fit into one report.
     private static func largest(of all: [TopicName: UInt64]) -> [TopicName: UInt64] {
         // Sorting a million topics would take seconds. So collect at most twice `maximumTopics` candidates, then drop
         // the lower half, and repeat.

@@ -61,8 +61,8 @@ package struct MemberUpdate: Equatable, Sendable {
     /// `member` is `suspect`.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of members that an update can list as suspecting another member. Each one, up to this limit,
-    /// shortens the time until the suspect is declared dead.
+    /// The maximum number of accusers in one update. An accuser is a member that suspects another member of having
+    /// failed. The more accusers there are, up to this limit, the sooner the suspect is declared dead.
     package static let maximumAccusers = 4
 }
 

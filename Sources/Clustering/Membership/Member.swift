@@ -90,7 +90,8 @@ package enum MemberState: UInt8, CaseIterable, Sendable {
     case alive = 0
     /// The member did not answer a probe. It is declared dead unless it refutes the suspicion in time.
     case suspect = 1
-    /// The member was suspected of having failed and did not refute that in time. It still belongs to the cluster.
+    /// The member was suspected of having failed, and did not show in time that it is alive. It still belongs to the
+    /// cluster.
     case dead = 2
     /// The member announced that it is shutting down. It is still a member, but is not probed.
     case away = 3

@@ -130,8 +130,9 @@ package struct Membership: Sendable {
         if !isolation.isEmpty { effects.append(.isolated(isolation)) }
     }
 
-    /// If this process has been paused, postpones the timers and gives later probes more time. Answers that arrived
-    /// during the pause may still be unread, so a timeout now could blame a healthy member.
+    /// Checks whether this process has just been stalled. If so, postpones the timers and allows more time for future
+    /// probes. Answers may have arrived during the stall and still be unread, so a timeout now could blame a healthy
+    /// member.
     private mutating func allowForStall(at now: MonotonicTime) {
         let stall = now - nextTimeout
         guard stall > settings.stallTolerance else { return }
@@ -188,7 +189,8 @@ package struct Membership: Sendable {
         send(.ping(next.number), to: next.target.address, into: &effects)
     }
 
-    /// Pings the members that this node suspects. Declares a member dead when its suspicion has timed out.
+    /// Pings the members that this node suspects of having failed. Declares a member dead if it has been suspected for
+    /// too long.
     private mutating func advanceSuspicions(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for (node, isExpired) in view.dueSuspicions(at: now) {
             guard let member = view.others[node] else { continue }
@@ -225,8 +227,8 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // If the sender is still unknown, exchange member lists to get its record. This is unnecessary for `.sync`
-        // packets, because the sender is already sending its list.
+        // If this node still does not know the sender, exchange member lists with the sender. A `.sync` packet needs no
+        // such exchange, because it already carries the sender's list.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
@@ -315,17 +317,17 @@ package struct Membership: Sendable {
             merge(update, from: node, isList: isList, at: now, into: &effects)
         }
         guard !hasEnded, let known = view.others[node], known.run == packet.sender.run else { return }
-        // Apply the state that the sender reports for itself in the packet header. This is the usual way for a
-        // suspected member to prove that it is alive.
+        // Every packet header contains the sender's own state. Apply that state. This is usually how a member that is
+        // suspected of having failed proves that it is alive.
         let reported = known.with(incarnation: packet.sender.incarnation, state: packet.sender.state)
         merge(reported, at: now, into: &effects)
     }
 
     /// Merges what `sender` reports about a member.
     ///
-    /// When a full member list (`isList`) reports a member as dead, that member is only marked as suspect. After a
-    /// network partition, each side lists the other side as dead, and those members need time to show that they are
-    /// alive.
+    /// If a full member list (`isList`) says that a member is dead, this node only marks the member as suspect. The
+    /// reason is that after a network partition, each side lists the other side as dead. Marking the member as suspect
+    /// gives it time to show that it is alive.
     private mutating func merge(
         _ update: MemberUpdate, from sender: NodeID, isList: Bool, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -340,15 +342,15 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // If this is news of a member that has joined or come back, send it a hello now so that a session is ready for
-        // the first ping.
+        // This node may have just learned that a member has joined or come back. If so, send the member a hello now, so
+        // that a session is ready for the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
         }
     }
 
-    /// Stores a record if it is newer than the known one, and reports the change.
+    /// Stores information about a member if it is newer than what this node knows, and reports the change.
     private mutating func merge(
         _ record: Member, accusers: [NodeID] = [], at now: MonotonicTime, into effects: inout [MembershipEffect]
     ) {
@@ -391,8 +393,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Advances the conflicts in which two processes claim the same node id. Pings the current owner of the id, and
-    /// gives the id to the new process if none of the pings is answered.
+    /// Handles the timeouts for conflicts in which two processes claim the same node id. Pings the current owner of the
+    /// id. If the owner answers none of the pings, the new process gets the id.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {

@@ -9,12 +9,12 @@ package enum MembershipEffect: Equatable, Sendable {
     /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
     /// Make that call even if a session with the answering process existed before.
     case greet(HostPort)
-    /// A new member was discovered (`from` is nil), or a member's state or process has changed.
+    /// A member is new, has changed its state, or has restarted. `from` is nil for a new member.
     case changed(Member, from: MemberState?)
     /// This node was told to join the cluster through these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id, so this process must exit. After a restart, this node must use a later
-    /// start time than that of the other process.
+    /// Another process owns this node's id, so this process must exit. When the node restarts, it must report a start
+    /// time that is later than the other process's.
     case conflict(NodeID, with: Run)
     /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
     /// then start again as a new node.
@@ -36,8 +36,8 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var probes: UInt64 = 0
     /// Probes that were not answered in time.
     package internal(set) var probesFailed: UInt64 = 0
-    /// How many times this node began to suspect a member. A suspicion begins when a probe by this node fails, or when
-    /// another member reports a suspicion.
+    /// How often this node marked a member as suspect (possibly dead). It does so when the member does not answer a
+    /// probe, or when another node reports the member as suspect.
     package internal(set) var suspicions: UInt64 = 0
     /// How often this node declared a member dead, because a suspicion timed out.
     package internal(set) var deathsDeclared: UInt64 = 0
@@ -45,7 +45,8 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var refutations: UInt64 = 0
     /// How often a process claimed the id of a member that was considered alive.
     package internal(set) var challenges: UInt64 = 0
-    /// Processes that were refused, because their node id is taken or their node was removed.
+    /// How many peer processes this node has refused, because their node id was already in use or had been removed from
+    /// the cluster.
     package internal(set) var processesRefused: UInt64 = 0
     /// How many times this process stalled and had to postpone its timers.
     package internal(set) var stalls: UInt64 = 0

@@ -34,9 +34,10 @@ package struct MembershipSettings: Sendable {
     /// How often this node sends hellos to random members that are `dead` or `away`. This lets the cluster heal after a
     /// network partition.
     package var reconnectInterval: Duration = .seconds(1)
-    /// How many `dead` or `away` members get a hello in each reconnect interval.
+    /// How many `dead` or `away` members this node tries to contact in each ``reconnectInterval``.
     package let reconnectFanOut = 3
-    /// The initial backoff between hellos to an unresponsive seed. It doubles after each attempt.
+    /// How long a joining node waits before it contacts a seed address again, if there was no answer. The delay doubles
+    /// after each attempt.
     package let greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package let greetIntervalMaximum: Duration = .seconds(5)

@@ -20,8 +20,8 @@ package protocol ReplicaLedger: AnyObject {
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
 
-    /// Raises this node's latest offset in each memory topic partition to the value that a peer has reported. Messages
-    /// up to that offset count as lost if they have not arrived.
+    /// Notes the latest offsets that a peer has reported for partitions of memory topics. If this node lacks a message
+    /// at or below such an offset, that message counts as lost.
     func raise(_ highWatermarks: [HighWatermark])
 
     /// The time on this node's clock.

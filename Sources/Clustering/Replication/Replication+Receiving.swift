@@ -34,9 +34,10 @@ extension Replication {
     /// Processes the items of a frame in order.
     ///
     /// - Returns: what this node must sync before it can acknowledge the frame as durable.
-    ///   - `sequence`: the last local sequence number after the frame's records were added; 0 if it has no records.
-    ///   - `early`: the records that were refused because earlier ones are missing, and that the peer must resend. It
-    ///     holds the last refused position for each hash bucket of topics.
+    ///   - `sequence`: the last local sequence number after the frame's records were added; 0 if the frame has no
+    ///     records.
+    ///   - `early`: for each slot (a group of topics), the position of the last refused record. This node refuses a
+    ///     record if earlier records are missing. The peer must then send it again.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -68,13 +69,14 @@ extension Replication {
         return (sequence, early)
     }
 
-    /// Follows up on received records. An accepted record counts as progress for the request that asked for it.
+    /// Does the bookkeeping for records that a peer has sent.
     ///
-    /// A record is refused if earlier records are missing. If the sending peer wrote it, this node asks the peer to
-    /// resend everything after the last synced record.
+    /// - If this node accepted a record, the request for that record has made progress.
+    /// - This node refuses a record if earlier records are missing. If the peer wrote the refused record, this node
+    ///   asks the peer to send its records again, starting after the last one that this node has synced.
     ///
-    /// - Returns: for each hash bucket of topics, the position of the last refused record from the peer's current
-    ///   process.
+    /// - Returns: the position of the last refused record in each slot (a group of topics). Covers only records that
+    ///   the peer has written since it last started.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -156,8 +158,8 @@ extension Replication {
         case .lost(let memoryPartition, let offsets): gaps.lost(memoryPartition, offsets, of: peer, in: &turn)
         case .fetched(let memoryPartition):
             if gaps.fetched(memoryPartition, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
-        // Ignore presence updates from a peer that was declared dead. Its clients were removed at that moment, and
-        // nothing would remove any that are added now.
+        // Ignore presence updates from a peer that was declared dead. This node has already removed that peer's
+        // clients. If it added them again now, they would stay forever.
         case .presence(let base, let changes):
             guard living.contains(peer) else { return }
             let shifts = presence.merge(changes, base: base, from: peer, topics: turn.ledger.topicEntry)
@@ -175,8 +177,8 @@ extension Replication {
         }
     }
 
-    /// Sends this node's clock reading. The peer needs the reading before it receives any record that this node has
-    /// timestamped.
+    /// Sends this node's current time to the peer. It must arrive before any record that has a timestamp from this
+    /// node.
     private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
@@ -187,8 +189,8 @@ extension Replication {
 
     // MARK: Memory topics
 
-    /// Requests the messages that this node lacks in a peer's partition. `offset` is the last offset that is known to
-    /// exist.
+    /// Asks a peer for the messages of its partition that have not arrived here. The partition is known to have
+    /// messages up to `offset`.
     private mutating func noteGap(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
         in turn: inout ReplicationTurn
@@ -218,8 +220,8 @@ extension Replication {
         turn.ledger.raise(fresh)
     }
 
-    /// Requests missing messages of a memory topic from the peer that published them. Requests only one partition at a
-    /// time, so each call asks for the next partition that has a gap.
+    /// Asks a peer to resend messages that it published to a memory topic, but that this node has missed. Each call
+    /// asks for only one partition: the next one that has a gap.
     mutating func fetchNext(from peer: NodeID, in turn: inout ReplicationTurn) {
         guard let index = index(of: peer), lanes[index].isReachable,
             lanes[index].acceptsItems(settings),

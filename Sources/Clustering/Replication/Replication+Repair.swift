@@ -2,15 +2,18 @@ import Model
 
 // Requests missing records that no peer is going to push to this node.
 extension Replication {
-    /// A hash of how far this node has synced the records of exited or unreachable processes. Peers compare their
-    /// hashes. If they differ, the peers exchange the full positions to find out who is missing which records.
+    /// A hash that lets peers find out whether one of them is missing records. It covers the journals of processes that
+    /// have exited or are unreachable, and shows how far this node has synced each journal. If two peers have different
+    /// hashes, they exchange their positions in these journals.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether the records that the process `origin` writes reach this node without a request. This holds for this
-    /// process itself, and for the current process of a reachable peer that has sent something recently.
+    /// Whether this node gets new records from the process `origin` without asking for them. This is true in two cases:
+    ///
+    /// - `origin` is this process.
+    /// - `origin` is the current process of a reachable peer, and that peer has sent something recently.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -18,12 +21,12 @@ extension Replication {
         return lane.epoch == origin.epoch && lane.isReachable && now - lane.lastHeard < settings.stallInterval
     }
 
-    /// Requests the records that a reachable peer has and this node lacks. For each writer of records, only one peer is
-    /// asked at a time.
+    /// Requests the records that a reachable peer has and this node lacks. Records from the same origin are requested
+    /// from only one peer at a time.
     mutating func pullRecords(in turn: inout ReplicationTurn) {
         var held: VersionVector?
-        // Start with a different peer each time. Otherwise, a peer that sends nothing could get every pull, and the
-        // other peers would never be asked.
+        // Start with a different peer each time. Otherwise, this node might keep asking a peer that sends nothing, and
+        // never ask the others.
         let first = Int(truncatingIfNeeded: counters.pulls % UInt64(max(1, lanes.count)))
         let rotated = Array(lanes.indices.dropFirst(first)) + lanes.indices.prefix(first)
         for index in rotated where lanes[index].isReachable {
@@ -41,7 +44,7 @@ extension Replication {
         }
     }
 
-    /// Requests records from peers, because this node's log is damaged and the records may be missing from it.
+    /// Asks the peers for the records in `runs`. This node may have lost them, because its log is damaged.
     package mutating func repair(_ runs: [AbsentRange], in turn: inout ReplicationTurn) {
         repairs.add(runs, at: turn.now)
         advanceRepairs(in: &turn)
@@ -55,7 +58,8 @@ extension Replication {
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(
-            // A node that must join a cluster but has met no peer yet does not know whom to ask, so pass nil.
+            // Pass nil if this node is meant to be in a cluster but has not met a peer yet. It cannot know yet which
+            // nodes have the records.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
             timeout: settings.repairReportDelay, at: turn.now)
@@ -74,13 +78,14 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // Recovered metadata records must also update the metadata in memory. The sequencer would drop them as
-        // duplicates, so set their positions to 0. That marks them as snapshot records, which it always merges.
+        // Pass recovered metadata records to the sequencer, so that it updates the metadata in memory. Set their
+        // positions to 0 first, or the sequencer would drop them as duplicates. It treats a record at position 0 as
+        // part of a snapshot, and always merges such records.
         let registryChanges = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that later writes build on each row's newest version.
-        // Their positions need no reset, because the sequencer merges duplicate rows too.
+        // Rows keep their positions, because the sequencer merges a row even if it is a duplicate.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }

@@ -20,8 +20,8 @@ extension Replication {
 
     /// Performs the periodic tasks of a lane (the connection to one peer).
     ///
-    /// - Parameter digest: a hash of this node's synced positions. The peer compares it with its own hash to detect
-    ///   missing records.
+    /// - Parameter digest: a hash that summarizes which records this node has on disk. The peer compares it with its
+    ///   own hash to detect missing records.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].markPulseSentIfDue(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
@@ -156,8 +156,8 @@ extension Replication {
 
     // MARK: Reads for peers
 
-    /// Requests the next reads of the log and of ring buffers for a peer. Does nothing if the results of earlier reads
-    /// have not been sent yet.
+    /// Starts reading the next records to send to a peer, from the log and from ring buffers. Does nothing while
+    /// records that were read earlier are still waiting to be sent.
     private mutating func read(for index: LaneIndex, in turn: inout ReplicationTurn) {
         guard !lanes[index].push.hasPrepared, lanes[index].room(settings) > 0 else { return }
         let (peer, boot, limit) = (lanes[index].peer, lanes[index].boot, settings.readBytes)
@@ -226,8 +226,9 @@ extension Replication {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
     }
 
-    /// Converts the registry (the cluster metadata) to records. A peer needs this snapshot if it lacks metadata records
-    /// that are no longer in the log. The records of a snapshot have no positions.
+    /// Returns a snapshot of the registry (the cluster metadata), as a list of records. A peer needs the snapshot if it
+    /// has missed metadata changes that are no longer in the log. Unlike records from the log, these records have no
+    /// positions.
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {

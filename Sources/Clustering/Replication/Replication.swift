@@ -1,7 +1,7 @@
 import Model
 
-/// Replicates records between nodes. Each node pushes its own records to every peer. If a node lacks records and their
-/// writer is not pushing them, the node pulls them from another peer.
+/// Replicates records between nodes. Each node pushes its own records to every peer. Sometimes a node lacks records,
+/// and the node that wrote them is not sending them. It then asks another peer for the records (a *pull*).
 ///
 /// This is a state machine without I/O. The caller reports what was sequenced, synced and received, and performs the
 /// returned effects.
@@ -34,7 +34,7 @@ package struct Replication {
     package internal(set) var counters = ReplicationCounters()
 
     /// - Parameters:
-    ///   - vector: how far the log holds each writer's records at startup. All of these records are synced.
+    ///   - vector: which records the log contains at startup. All of these records are already on disk.
     ///   - sequence: the last local sequence number in the log at startup.
     package init(settings: ReplicationSettings, own: Origin, vector: VersionVector, sequence: UInt64, members: Int) {
         self.settings = settings
@@ -49,8 +49,8 @@ package struct Replication {
 
     // MARK: Peers
 
-    /// Tells replication that a session with a peer's process has opened. If this node had an earlier session with the
-    /// same process, the existing lane (the replication state for that peer) is reused.
+    /// Tells replication that a session with a peer has opened. If this node had an earlier session with the same peer
+    /// process, replication keeps its state from that session.
     ///
     /// - Parameter version: the version of the wire format that both nodes use.
     package mutating func opened(
@@ -149,8 +149,8 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Applies changes to the set of filters that the event loops subscribe to. For each change, the loop later
-    /// receives `interestConfirmed`.
+    /// Updates the set of filters that the event loops subscribe to. Each change is later confirmed with
+    /// `interestConfirmed` to the loop that made it.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -171,15 +171,15 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Sends `interestConfirmed` to the event loop `loop` once every reachable member has received all presence changes
-    /// that were announced before this call.
+    /// Asks for confirmation of the presence changes announced so far. When every reachable member has received them,
+    /// the event loop `loop` gets `interestConfirmed`.
     package mutating func confirmAnnouncements(loop: Int, id: UInt64, in turn: inout ReplicationTurn) {
         presence.awaitConfirmation(loop: loop, id: id)
         flush(in: &turn)
         confirmPresence(in: &turn)
     }
 
-    /// Notifies each event loop whose announced changes have now been confirmed by every reachable member.
+    /// Tells an event loop when all reachable members have confirmed the changes that the loop announced.
     mutating func confirmAnnouncements(in turn: inout ReplicationTurn) {
         confirmPresence(in: &turn)
         guard interests.hasUnconfirmed, !isLaneOpening else { return }
@@ -221,8 +221,8 @@ package struct Replication {
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
-        // Skip the periodic tasks if they are not due yet. This call was then only for a delayed acknowledgement, or
-        // for the next step of a topic scan.
+        // This method is also called just to send a delayed acknowledgement or to continue a topic scan. In that case,
+        // skip the periodic tasks unless they are due.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
@@ -230,9 +230,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // While the disk is stalled, invert the hash (`digest`) so that it matches no peer's. The hash leaves out
-        // unsynced records. A peer with a matching hash would wrongly conclude that it has all the records that this
-        // node has.
+        // The hash (`digest`) covers only synced records, and a stalled disk leaves records unsynced. A peer with the
+        // same hash would wrongly conclude that it has all of this node's records. So while the disk is stalled, invert
+        // the hash to prevent a match.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -248,8 +248,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Checks which peers are responding, and which accept records. Messages for a silent peer go back to the event
-    /// loops that sent them, so that the loops can give the work to other nodes.
+    /// Checks whether each peer is responding, and whether it can store records. If a peer has fallen silent, returns
+    /// its messages to the event loops that sent them. The loops can then give the work to other nodes.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             if lanes[index].isWritable != isWritable(lanes[index].peer) {
@@ -279,8 +279,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the epoch that identifies its most recently exited process. Processes from which this node has no
-    /// synced records are ignored.
+    /// For each node, the epoch (id) of the last process that has exited. A process counts only if this node has synced
+    /// some of its records to disk.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -289,7 +289,8 @@ package struct Replication {
             if replicated.removed.contains(node) {
                 ended[node] = epochs.last
             } else {
-                // If the current process of a node is unknown, assume that its newest known process is still running.
+                // Each start of a node begins a new epoch. If the node's current epoch is unknown, assume that its
+                // newest known epoch has not ended.
                 let present = node == own.node ? own.epoch : index(of: node).flatMap { lanes[$0].epoch } ?? epochs.last!
                 ended[node] = epochs.last { $0 < present }
             }
@@ -322,14 +323,15 @@ package struct Replication {
 
     // MARK: Status
 
-    /// The time at which ``advance(in:)`` must be called next. Calling other methods does not replace that call.
+    /// When to call ``advance(in:)`` next. The call is needed even if other methods are called in the meantime.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
 
-    /// When the next short task is due: a delayed acknowledgement, or the next step of a scan for a peer's wildcards.
+    /// The next time at which a lane must send a delayed acknowledgement, or continue to search for topics that match
+    /// its peer's wildcards.
     private var nextShortTask: MonotonicTime {
         lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
     }
@@ -357,20 +359,20 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// How far a peer has synced each writer's records, according to its latest report; nil until the connection to it
-    /// has started.
+    /// For each writer, how far the peer has synced that writer's records. The value comes from the peer's latest
+    /// report, and is nil until the connection to the peer has started.
     func reportedVector(of peer: NodeID) -> VersionVector? {
         index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
     }
 
-    /// Whether a node's disk is believed to accept records. The result is false for a peer that keeps sending frames
-    /// but has granted no flow control credit for `noCreditLimit`.
+    /// Whether a node seems able to write records to its disk. A peer seems unable if it is still sending frames, but
+    /// has not allowed this node to send any data for `noCreditLimit`.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
     }
 
-    /// The size in bytes of a peer's memory topic messages that arrived out of order and are being buffered.
+    /// How many bytes are buffered because messages from this peer arrived out of order. Applies only to memory topics.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.

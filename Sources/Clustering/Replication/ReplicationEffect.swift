@@ -41,9 +41,9 @@ package enum ReplicationEffect: Sendable {
 
 /// Why a part of the log is read.
 package enum ReadPurpose: Hashable, Sendable {
-    /// The log is read to send this node's own records to a peer that is behind.
+    /// A peer is behind, and needs records that this node wrote.
     case push(NodeID, boot: Boot)
-    /// The log is read because a peer has requested the records that the given process (origin) wrote.
+    /// The log is read because a peer has requested the records of one process. The `Origin` identifies that process.
     case pull(NodeID, boot: Boot, Origin)
     /// The log is read to send records to a peer that has lost them.
     case repair(NodeID, boot: Boot)
@@ -67,7 +67,7 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var fetches: UInt64 = 0
     /// How often this node stopped waiting for missing messages of an in-memory topic, and reported them as lost.
     package internal(set) var fetchesGivenUp: UInt64 = 0
-    /// Requests for records that the log has lost.
+    /// How often this node has asked a peer for records that its own log has lost.
     package internal(set) var repairRequests: UInt64 = 0
     package internal(set) var recordsRecovered: UInt64 = 0
 }

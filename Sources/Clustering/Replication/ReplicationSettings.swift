@@ -33,8 +33,8 @@ package struct ReplicationSettings: Sendable {
     package let stallInterval: Duration = .seconds(1)
     /// How long a peer may send nothing, or leave frames unacknowledged, before event loops stop sending work to it.
     package let silenceLimit: Duration = .seconds(2)
-    /// If a peer grants no flow control credit for this long, its disk is assumed to refuse records. Other nodes then
-    /// take over the scheduled actions that the peer was running.
+    /// If a peer grants no flow control credit for this long, this node assumes that the peer cannot write to disk.
+    /// Other nodes then take over the peer's scheduled actions.
     package let noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a connection may be silent before the connection is replaced. If the new connection
     /// stays silent for this long, it is replaced too.
@@ -42,15 +42,16 @@ package struct ReplicationSettings: Sendable {
     /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
     /// it at 1 s. At 2 s, the next connection starts.
     package let cycleInterval: Duration = .seconds(2)
-    /// If a living member exchanges no frames with this node for this long, operators are warned.
+    /// This node logs a warning if it has exchanged no frames with a living member for this long.
     package let outageInterval: Duration = .seconds(5)
-    /// The minimum time between two reports of this node's synced positions to a peer. A report is sent when the peer's
-    /// digest (a hash of its synced positions) differs from this node's digest.
+    /// The minimum time between two reports to the same peer. A report says which records this node has synced to disk.
+    /// Nodes compare hashes of this information, and send a report when the hashes differ.
     package let vectorInterval: Duration = .seconds(1)
-    /// How long all members must report the same digest (hash of synced positions) before this node concludes that it
-    /// has all records from processes that have ended.
+    /// When all members have reported the same digest for this long, this node assumes that it has every record from
+    /// past node processes. A digest is a hash of the positions that a member has synced.
     package var agreementInterval: Duration = .seconds(5)
-    /// How long a pull can go without delivering records before another peer is asked.
+    /// How long this node waits for records that it has requested from a peer. If none arrive in this time, it asks
+    /// another peer.
     package let pullTimeout: Duration = .seconds(5)
     /// How many of one peer's requests for records (pulls) may wait on this node. Further requests are ignored, and the
     /// peer repeats them later.
@@ -72,25 +73,24 @@ package struct ReplicationSettings: Sendable {
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during
     /// a long network partition.
     package let maximumStalledFrames = 256
-    /// How many bytes of records may wait to be synced on this node before it stops granting flow control credit to its
-    /// peers.
+    /// The limit for records that are waiting to be synced to disk, in bytes. At this limit, the node gives its peers
+    /// no more flow control credit.
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package let fetchTimeout: Duration = .seconds(10)
-    /// For each peer, this node tracks missing messages in at most this many partitions of memory topics. If further
-    /// partitions
-    /// have gaps, their missing messages are reported as lost.
+    /// The maximum number of memory-topic partitions in which this node waits for missing messages from one peer. If
+    /// messages are missing in further partitions, the node reports them as lost.
     package var maximumMemoryGaps = 16_384
     /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
     /// topics that one step of the scan checks. One step runs per ``interestScanInterval``.
     package var interestScanTopics = 512
     /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)
-    /// The maximum size in bytes of the outgoing messages queued for one peer's event loops. If the queue is full,
-    /// further messages are returned to their senders.
+    /// How many bytes of messages may wait to be sent to one peer. This covers the messages that event loops send to
+    /// each other. If the queue is full, further messages are returned to their senders.
     package var peerMessageBytes = 16 * 1_024 * 1_024
-    /// Room beyond ``peerMessageBytes``, in bytes, for the messages that enforce permissions. Ordinary clients can fill
-    /// the rest of the queue with requests, but they cannot fill this room.
+    /// Extra queue space in bytes, on top of ``peerMessageBytes``. Only messages that enforce permissions may use it.
+    /// So they can still be sent when clients have filled the queue with requests.
     package var reservedPeerMessageBytes = 4 * 1_024 * 1_024
     /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
     /// fetched again later.

@@ -7,19 +7,20 @@ import Model
 /// a crash is detected, two nodes may fire the same schedule. Both then publish with the same message id, and the
 /// history keeps only one message.
 ///
-/// When a node takes over a schedule, the previous node may have crashed and missed some firings. So the new node also
-/// runs past firings, if they are at most ``misfireWindow`` late. Older firings are skipped.
+/// When a node takes over a schedule, the previous node may have crashed and missed some firings. So the new node
+/// catches up on the firings that are at most ``misfireWindow`` late. It skips older ones.
 ///
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
     /// How late a scheduled action may still run: 30 s. That is long enough for another node to detect a crash and run
-    /// the missed actions. It is also well within the deduplication window, so a message published twice is recognized
-    /// as a duplicate.
+    /// the missed actions. That node may publish a message that the crashed node has already published. The second copy
+    /// is recognized as a duplicate, because the cluster remembers message ids for much longer than 30 s.
     package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID
-    /// For each schedule that this node is responsible for, the time up to which all firings have been handled.
+    /// For each schedule that this node is responsible for, how far the scheduler has got. Every run that was due up to
+    /// this time has been handled.
     private var considered: [String: WallTime] = [:]
     /// Schedules whose firings are still running.
     private var running: Set<String> = []
@@ -71,7 +72,7 @@ package struct Scheduler {
         return firings
     }
 
-    /// Reports that all returned firings of a schedule are done.
+    /// Call this when you have carried out all of a schedule's firings that ``advance(to:schedules:living:)`` returned.
     package mutating func finished(_ id: String) { running.remove(id) }
 
     /// Sorts members by their weight for a schedule, highest first (rendezvous hashing). The weight is the 64-bit
@@ -93,8 +94,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether the action is tried again later if it cannot run on time. If false, it is skipped. An action cannot run
-    /// on time if it hits a temporary error, or if its previous execution is still running.
+    /// Whether the node tries the action again after a temporary error, or when the previous run has not finished yet.
+    /// If false, the node skips the run in both cases.
     package var isRetried: Bool {
         switch self {
         case .publish: true

@@ -14,7 +14,8 @@ struct CentrifugoChannel {
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
-    /// Whether the name looks like an ordinary topic name: it has no namespace, no private prefix and no user list.
+    /// Whether the name looks like an ordinary topic name. It has no namespace (`news:`), no private prefix (such as
+    /// `$`) and no list of users (`#ann,bob`).
     private let isPlain: Bool
 
     /// The maximum length of a name in bytes.
@@ -94,10 +95,10 @@ struct CentrifugoChannel {
         return options.contains(client) || isSubscribed && options.contains(subscriber)
     }
 
-    /// Returns the settings with which the channel's topic is created on first use.
+    /// Returns the settings for creating the channel's topic when the channel is first used.
     ///
     /// - Parameters:
-    ///   - isOwnedByUser: whether the first user of the channel becomes the topic's owner. An owner can lock out other
+    ///   - isOwnedByUser: whether the user who causes the creation will own the topic. An owner can lock out other
     ///     users, so pass true only if the user's role may create topics.
     ///   - isNamedByBackend: whether the channel's name comes from a token or from the server API.
     func topicDefaults(isOwnedByUser: Bool, isNamedByBackend: Bool) -> TopicDefaults {
@@ -106,8 +107,9 @@ struct CentrifugoChannel {
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // If a client chose a name that looks like an ordinary topic, keep the node's default permissions. Otherwise a
-        // client could create a topic that another application plans to use privately, and read its messages.
+        // `.standard` lets everybody read the topic. Do not use it if a client chose a name that looks like an ordinary
+        // topic. Another application may plan to use that name privately. The client could create the topic first, and
+        // then read that application's messages.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

@@ -81,8 +81,8 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// The point at which to start reading the history, or nil if `epoch` is not a valid Roost epoch. An empty `epoch`
-    /// stands for this node's epoch.
+    /// Where to start reading the history. If `epoch` is empty, `offset` refers to this node's own message numbers. Nil
+    /// if `epoch` is malformed.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

@@ -2,8 +2,9 @@ import Broker
 
 /// A test endpoint that echoes every message. Conformance suites use it.
 ///
-/// To exercise the normal request path, the handler passes each message through the broker, as the id of a `ping`. When
-/// the reply arrives, it sends that id back to the client. Echoes keep their order and their type (text or binary).
+/// Each message goes through the broker, so that the tests cover the normal request path. The handler sends the broker
+/// a `ping` request, and uses the message as the request's id. The reply has the same id, which the handler sends back
+/// to the client. Echoes keep their order and their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
     package static let name = "Echo"
 

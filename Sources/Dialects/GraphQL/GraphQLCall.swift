@@ -68,7 +68,7 @@ package struct GraphQLCall: Sendable {
         }
     }
 
-    /// Executes as much of the request as the broker's replies so far allow.
+    /// Continues to execute the request until it is finished or needs another reply from the broker.
     package mutating func advance() -> Outcome {
         switch execution.advance() {
         case .needs(let pending):

@@ -4,9 +4,8 @@ import Model
 
 /// Serves GraphQL over WebSocket to one client, using the subprotocol `graphql-transport-ws`.
 ///
-/// Every subscription runs in its own broker session (a branch). This lets a client subscribe to a topic several times,
-/// with different start positions. Each event is encoded once for all subscriptions with the same document and
-/// variables.
+/// Every subscription runs in its own broker session. This lets a client subscribe to a topic several times, with
+/// different start positions. Each event is encoded once for all subscriptions with the same document and variables.
 ///
 /// Where the subprotocol's specification is silent, Roost behaves as follows:
 /// - A missing or unknown subprotocol closes the connection with 4406, and a binary message closes it with 4400.
@@ -25,7 +24,7 @@ package final class GraphQLConversation: Dialect {
     /// `.none`, because the connection's main session receives no events. Each subscription receives its events in a
     /// separate session (a branch).
     package let encoding = EventEncoding.none
-    /// Even a short GraphQL document can take a tenth of a second to run and produce megabytes.
+    /// True, because even a short GraphQL document can run for a tenth of a second and produce megabytes of output.
     package var hasCostlyMessages: Bool { true }
 
     private let context: ConversationContext
@@ -50,8 +49,9 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// Lets all of the subprotocol's message types through before authentication. This class rejects premature messages
-    /// itself, before it parses any GraphQL, because the subprotocol prescribes its own close codes for them.
+    /// Accepts every message type of the subprotocol, even before authentication. This class does its own check
+    /// instead, because the subprotocol requires special close codes for messages that come too early. The check runs
+    /// before any GraphQL is parsed.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 
@@ -214,8 +214,9 @@ package final class GraphQLConversation: Dialect {
         return [.send(operation.notice("subscribed") { GraphQLMessage.cursors(cursors, to: &$0) })]
     }
 
-    /// Continues the start of a presence subscription. Once the broker has confirmed the subscription, requests the
-    /// topic's current members. Once that list arrives, sends it to the client.
+    /// Handles the broker's two replies when a presence subscription starts. The first reply confirms the subscription,
+    /// so this method requests the topic's members. The second reply lists the members, and this method sends them to
+    /// the client.
     ///
     /// Returns `nil` if `id` is not a presence subscription.
     private func presenceSteps(_ reply: Reply, _ id: String) -> [DialectStep]? {

@@ -63,8 +63,9 @@ struct GraphQLOperation {
 
     // MARK: Queries and mutations
 
-    /// Executes as much of the operation as the broker's replies so far allow. If the result lists more commands to
-    /// run, pass each reply to ``answer(_:_:)`` together with the command's index in that list.
+    /// Executes the operation until it finishes or needs more replies from the broker. In the second case, the result
+    /// lists the commands to run. Pass each reply to ``answer(_:_:)``, together with the index of its command in that
+    /// list.
     mutating func advance() -> GraphQLExecution.Outcome {
         let outcome = execution.advance()
         if case .needs(let pending) = outcome { (self.pending, waiting) = (pending, pending.count) }

@@ -150,8 +150,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // Only one topic can be created at a time. Several names are joined to "a,b", which is then refused as an
-        // invalid name.
+        // A request can create only one topic. If it names several, join the names with commas. A topic name cannot
+        // contain a comma, so the request is then refused.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -131,11 +131,13 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    /// Limits how much data one frame may duplicate, in bytes. For example, a publish to three topics makes two extra
-    /// copies of its payload. Other clients must wait while the broker processes a frame.
+    /// The maximum number of bytes that the broker may copy for one frame. For example, publishing to three topics
+    /// makes two extra copies of the payload. The limit exists because other clients must wait while the broker makes
+    /// the copies.
     private static let copyLimit = 4 << 20
 
-    /// How many bytes a request duplicates by sending its data to several topics. `commands` has one command per topic.
+    /// If a request sends its data to several topics, each topic after the first needs a copy. Returns the total size
+    /// of these copies in bytes. `commands` has one command per topic.
     private static func copiedBytes(in commands: [Command]) -> Int {
         commands.count > 1 ? (commands.count - 1) * commands[0].contentSize : 0
     }

@@ -13,7 +13,7 @@ enum LiveCursors {
         return try since(value)
     }
 
-    /// Parses a `since` value that was already looked up.
+    /// Parses the JSON value of the attribute `since`.
     static func since(_ value: JSONView) throws(Refusal) -> Command.Since {
         if value.isString("beginning") { return .start(.beginning) }
         if value.kind == .string { return .start(.cursor(try compact(value))) }

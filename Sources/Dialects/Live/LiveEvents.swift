@@ -12,7 +12,8 @@ enum LiveEvents {
     }
 
     /// Encodes an event in two parts: a body that all receivers share, and a tail with extra fields for one receiver.
-    /// `more` writes the extra fields, and must write at least one.
+    ///
+    /// - Parameter more: a closure that writes the extra fields. It must write at least one.
     static func parts(
         _ item: Sequenced, _ variant: LiveConversation.Variant, more: (inout JSONWriter) -> Void
     ) -> EventParts {
@@ -20,7 +21,8 @@ enum LiveEvents {
         writer.beginObject()
         more(&writer)
         writer.endObject()
-        // The tail continues the JSON object that the shared body leaves open. So replace the tail's `{` with a comma.
+        // The shared body is a JSON object without its closing brace. The tail must continue that object, so replace
+        // the tail's `{` with a comma.
         var tail = writer.bytes
         tail[0] = UInt8(ascii: ",")
         let id: UInt8 =

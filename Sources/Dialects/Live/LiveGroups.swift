@@ -27,13 +27,13 @@ enum LiveGroups {
         guard let text = try attributes.string("ackId") else {
             throw .invalidMessage("\"ackId\" is missing; it must be the \"ackId\" of the event to acknowledge")
         }
-        // Treat a malformed id as 0, which the broker refuses like an id that was already acknowledged. Using the same
-        // error tells a guessing client nothing.
+        // Treat a malformed id as 0. The broker refuses 0 with the same error as an id that was already acknowledged.
+        // So a client that tries to guess ids learns nothing from the error.
         return .acknowledge(UInt64(text, radix: 36) ?? 0)
     }
 
-    /// Encodes a message for a member of a queue group. The event has the field `group`, plus `attempt` and `ackId` if
-    /// it must be acknowledged.
+    /// Encodes a message for a member of a queue group. The event has the field `group`. If the member must acknowledge
+    /// the message, the event also has `attempt` and `ackId`.
     static func text(_ work: DeliveryNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
         guard let message = work.item.record.message else {
             preconditionFailure("only messages are delivered to groups")

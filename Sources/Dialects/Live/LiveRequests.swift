@@ -26,8 +26,8 @@ enum LiveRequests {
         guard let text = try attributes.string(fields[0], named: "replyTo") else {
             throw .invalidMessage("\"replyTo\" is missing; it must be the \"replyTo\" of the request to answer")
         }
-        // Treat a malformed id as 0, which the broker refuses like the id of a finished request. Using the same error
-        // tells a guessing client nothing.
+        // Treat a malformed id as 0. The broker then returns the same error as for a finished request, so a client that
+        // tries to guess ids learns nothing from the error.
         let number = UInt64(text, radix: 36) ?? 0
         var isLast = true
         if let done = fields[2], !done.isNull {

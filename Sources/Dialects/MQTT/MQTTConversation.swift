@@ -12,12 +12,12 @@ package final class MQTTConversation: Dialect {
     /// The node pauses reading from a client when more than this many bytes are waiting to be processed. Input builds
     /// up while the broker is answering an earlier packet.
     private static let pauseThreshold = 16_384
-    /// The node closes a connection whose buffered input exceeds this multiple of the maximum packet size. The buffer
-    /// can grow even while reading is paused, because WebSocket messages that were read earlier may still be
-    /// decompressed into it.
+    /// The size limit of a connection's input buffer, as a multiple of the maximum packet size. Above the limit, the
+    /// node closes the connection. The buffer can grow even while reading is paused, because the node may still be
+    /// decompressing WebSocket messages that it read earlier.
     private static let backlogPackets = 8
-    /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
-    /// far more packets.
+    /// How many packets are handled before the event loop serves other connections. The limit is needed because a
+    /// single WebSocket message can contain a huge number of packets.
     private static let packetsPerTurn = 16_384
     /// When a connection closes, the node processes at most this many topic filters from buffered SUBSCRIBE and
     /// UNSUBSCRIBE packets. This bounds the burst of work for the broker: a single packet can carry a thousand filters.
@@ -32,8 +32,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the connection is pausing briefly so that the event loop can serve other connections. During the pause,
-    /// the keep-alive timer is borrowed to end it.
+    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The timer that
+    /// normally checks the keep-alive ends the pause.
     private var isYielding = false
 
     private enum Stage {
@@ -55,8 +55,8 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
-    /// MQTT needs no filter for unauthenticated clients. This type refuses all text messages, and the decoder ensures
-    /// that CONNECT is the first packet.
+    /// The gate is open, because MQTT checks authentication itself: the decoder requires CONNECT as the first packet,
+    /// and the conversation refuses all text messages.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -136,8 +136,8 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // The broker has not loaded the client's session yet. Use an empty placeholder, because the remaining
-                // publishes do not need the session.
+                // The broker has not loaded the client's session yet. An empty session is enough to publish the
+                // client's last messages.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }

@@ -9,8 +9,8 @@ struct MQTTDeliveries {
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// The packet type that the client must send next, by the packet id of each unacknowledged message. The limit on
-    /// unacknowledged messages keeps this dictionary small.
+    /// Maps the packet id of each unacknowledged message to the type of packet that the client must send next. The
+    /// limit on unacknowledged messages keeps this dictionary small.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
@@ -61,14 +61,15 @@ struct MQTTDeliveries {
         }
     }
 
-    /// Sends PUBREL. Called once it is certain that the cluster will never send this message again.
+    /// Sends PUBREL, which tells the client that it may forget the packet id. Call this only when the cluster will
+    /// never send the message again.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         expected[id] = .pubcomp
         turn.send(.pubrel, id: id)
     }
 
-    /// Handles the broker's refusal to record a client's PUBREC. If the packet id is unknown, sends PUBREL anyway, so
-    /// that the client can forget the id.
+    /// Called when the client has sent PUBREC, but the broker refuses to record it. If the packet id is unknown, this
+    /// method still answers with PUBREL, so that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

@@ -6,8 +6,8 @@ import Model
 /// later resends the message, even to another node, that node finds it in the list and reuses the original message id.
 /// The broker then discards the resent message as a duplicate.
 struct MQTTExchanges {
-    /// The maximum number of unreleased QoS 2 messages in a persistent session. The limit makes sure that their encoded
-    /// list fits into the stored state of the session.
+    /// The maximum number of exchanges in a persistent session. The limit makes sure that the list of exchanges fits
+    /// into the session's stored state.
     static let storedLimit = 4_096
     private static let formatVersion: UInt8 = 1
 

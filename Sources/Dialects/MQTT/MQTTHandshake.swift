@@ -136,8 +136,8 @@ struct MQTTKeepAlive {
     mutating func reset() { silentTicks = 0 }
 
     mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
-        // One and a half times the keep-alive is six ticks. The first tick may come right after a packet, so wait for
-        // seven ticks.
+        // A tick is a quarter of the keep-alive interval, so the client may be silent for six ticks (1.5 intervals).
+        // Wait for the seventh tick, because the first may come right after a packet.
         silentTicks += 1
         guard silentTicks <= 6 else {
             throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 times the keep-alive interval")

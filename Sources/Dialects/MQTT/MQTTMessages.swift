@@ -131,7 +131,8 @@ extension MQTTReason {
         }
     }
 
-    /// Whether the same request may succeed on a new connection.
+    /// Whether the same request may succeed on a new connection. This includes `badCredentials`, because the client can
+    /// reconnect with a new token.
     var isTemporary: Bool { self == .serverBusy || self == .serverUnavailable || self == .badCredentials }
 }
 

@@ -35,8 +35,8 @@ struct MQTTPublisher {
     /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0
 
-    /// Counts how often the client's QoS 2 state is saved. Only one save runs at a time. If the state changes during a
-    /// save, another save follows.
+    /// Tracks the saving of the client's QoS 2 state. Only one save runs at a time. If the state changes during a save,
+    /// another save follows.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0
@@ -141,8 +141,8 @@ struct MQTTPublisher {
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Marks the QoS 2 state as changed, and returns the number of the save that will store the change. Returns 0 for a
-    /// non-persistent session.
+    /// Notes that the QoS 2 state has changed and must be saved. Saves are numbered, and the result says which save
+    /// will include this change. Returns 0 if the session is not persistent.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1

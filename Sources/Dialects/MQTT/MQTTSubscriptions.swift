@@ -26,7 +26,7 @@ struct MQTTSubscriptions {
         var codes: [UInt8]
         /// The requested subscriptions, by their position in the packet. Refused ones are removed.
         var granted: [Int: Granted] = [:]
-        /// The indexes of the packet's filters that use the client's stored session rather than the broker's fan-out.
+        /// The filters that the client's durable consumer handles, given as positions in the packet.
         var ofConsumer: [Int] = []
         var unanswered = 0
         var sentence: String?
@@ -73,7 +73,8 @@ struct MQTTSubscriptions {
         start(change, .subscribe(added), &turn)
     }
 
-    /// - Parameter ids: one entry for each filter in the packet; nil for a filter that cannot be subscribed to.
+    /// - Parameter ids: the subscription id for each filter in the packet; nil if the filter is not valid for a
+    ///   subscription.
     mutating func unsubscribe(_ id: UInt16, _ ids: [ConsumerSubscription.ID?], _ turn: inout MQTTTurn) {
         var change = Change(
             answer: .unsuback, id: id, codes: ids.map { _ in MQTTReason.noSubscriptionExisted.rawValue })
@@ -88,11 +89,11 @@ struct MQTTSubscriptions {
         start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
     }
 
-    /// Handles one of the broker's replies to a SUBSCRIBE or UNSUBSCRIBE. After the last reply, it answers the client
-    /// and returns the granted subscriptions.
+    /// Handles one of the broker's replies to a SUBSCRIBE or UNSUBSCRIBE. After the last reply, this method answers the
+    /// client and returns the granted subscriptions.
     ///
-    /// - Parameter index: the index of the filter that the reply is for. It is nil for the consumer's reply, which
-    ///   covers several filters.
+    /// - Parameter index: the index of the filter that the reply is for. Pass nil if the reply comes from the client's
+    ///   durable consumer, which sends one reply for all its filters.
     mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
         guard let positions = index.map({ [$0] }) ?? change?.ofConsumer else { return [] }
         switch reply {
@@ -139,7 +140,8 @@ struct MQTTSubscriptions {
 
     /// Refuses one filter.
     ///
-    /// - Throws: if the reason is temporary. This closes the connection, so that the client reconnects and tries again.
+    /// - Throws: if the reason is temporary. The error closes the connection, so that the client reconnects and tries
+    ///   again.
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }

@@ -20,8 +20,8 @@ struct MQTTTurn {
 
     init(_ encoder: MQTTEncoder) { self.encoder = encoder }
 
-    /// The collected steps, with the requests last. The broker may answer a request at once, and that answer must not
-    /// overtake the packets collected here.
+    /// The collected steps. Packets for the client come first, and requests to the broker come last. Otherwise, a quick
+    /// answer from the broker could reach the client before these packets.
     var steps: [DialectStep] {
         var steps: [DialectStep] = packets.isEmpty ? [] : [.sendBinary(packets)]
         steps += controls
@@ -29,7 +29,8 @@ struct MQTTTurn {
         return steps
     }
 
-    /// Sends a packet. Returns false and drops it if it exceeds the client's Maximum Packet Size [MQTT-3.1.2-25].
+    /// Sends a packet. If the packet exceeds the client's Maximum Packet Size, drops the packet and returns false
+    /// [MQTT-3.1.2-25].
     @discardableResult
     mutating func send(_ packet: [UInt8]) -> Bool {
         guard packet.count <= encoder.packetLimit else { return false }

@@ -4,13 +4,13 @@ import Model
 
 /// One client's conversation in NewLoom's WebSocket API, at `/ws/chat/` or `/ws/streams/`.
 ///
-/// Chat 7 is the topic `chat/7`, and stream 7 is the topic `streams/7`. A client is automatically subscribed to all
-/// chats or streams that it may read, including future ones. The node queues the client's messages until that
-/// subscription is active.
+/// Each chat or stream is a topic: the chat with id 7 is `chat/7`, and the stream with id 7 is `streams/7`. A client is
+/// automatically subscribed to all chats or streams that it may read, including future ones. The node queues the
+/// client's messages until that subscription is active.
 ///
-/// A message to a missing chat creates the chat, if the user has that right. A typing indicator for a missing chat is
-/// ignored. Messages of type `message` and `status` are stored, the latter under the event name `status`. Typing
-/// indicators are not stored.
+/// If a chat does not exist, sending a message to it creates it, provided that the user has that right. A typing
+/// indicator for such a chat is ignored. Messages of type `message` and `status` are stored, but typing indicators are
+/// not. A stored `status` message has the event name `status`.
 ///
 /// NewLoom's documentation leaves some details open. Roost handles them as follows:
 /// - A `status` message has a `chat_id`.
@@ -163,8 +163,9 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // Report each failed message only once. If its topic was missing and could not be created, the client already
-        // has that error and the entry in `messages` is gone. Ignore the retried publish, which fails too.
+        // Report each failed message only once. If the message's topic could not be created, the client has already
+        // received that error, and `messages` has no entry any more. The retried publish then fails too, and is ignored
+        // here.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

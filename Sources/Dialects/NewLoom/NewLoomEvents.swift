@@ -95,7 +95,7 @@ enum NewLoomEvents {
     }
 
     /// Returns the id of a chat or stream as JSON: the number `7` for the topic `chat/7`, or the string `"a"` for
-    /// `chat/a`. If the payload writes the id as the string `"7"`, that form is kept.
+    /// `chat/a`. If the id in the payload is the string `"7"`, the result is a string too.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }
@@ -129,7 +129,7 @@ enum NewLoomEvents {
         }
     }
 
-    /// Parses the payload. The depth limit is high, because the payload is already known to be valid JSON.
+    /// Parses the payload. The payload has been validated before, so a generous depth limit is safe here.
     private static func content(of message: Message) -> JSONView? {
         try? JSONView(parsing: message.json, depthLimit: 512)
     }

@@ -67,7 +67,8 @@ struct NewLoomMessage {
     /// The size limit of a message's id in bytes, including its quotation marks.
     private static let idLimit = 256
 
-    /// Returns a chat's topic, and its id as the client sent it: a whole number or a string.
+    /// Parses a chat id, which is a whole number or a string. Returns the chat's topic and the original bytes of the
+    /// id.
     private static func chat(_ id: JSONView?) throws(Refusal) -> (TopicName, [UInt8]) {
         let level: String
         switch id?.kind {

@@ -10,7 +10,7 @@ package final class PusherApp: Sendable {
     /// explicit grant.
     let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
 
-    /// The owner and the group of the topics that apps create.
+    /// Topics that a Pusher app creates get this name as their owner and as their group.
     private static let owner = "$pusher"
 
     package struct Settings: Equatable, Sendable {
@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topic name prefixes that are reserved for the app's channels. An empty prefix reserves nothing: it means
-        /// that the channels share their topics with non-Pusher clients.
+        /// The topic name prefixes that are reserved for the app's channels. Empty prefixes are left out: channels
+        /// without a prefix share their topics with non-Pusher clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
@@ -51,8 +51,9 @@ package final class PusherApp: Sendable {
 
         /// The permission mask of the topics that the app creates.
         fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // On system topics (`$…`), ordinary Roost users get at most Peek and Read. Execute, the right to write,
-            // would let even users without a role send requests to the topic.
+            // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. They must not get
+            // `execute`, which allows writing. With that right, even a user without a role could send requests to the
+            // topic.
             let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }
@@ -103,8 +104,8 @@ package final class PusherApp: Sendable {
 
     /// Returns the reason why a client may not use the app, or nil if it may.
     ///
-    /// Only the development app refuses clients here. Its secret is public, so it is safe only for clients that have
-    /// full access anyway: those that the node treats as admins without a login.
+    /// Only the development app refuses clients here, because its secret is public. It accepts a client only if the
+    /// node treats that client as an admin without a login. Such a client has full access anyway.
     ///
     /// - Parameter verdict: the result of the node's own authentication of the client.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
@@ -122,7 +123,8 @@ package final class PusherApp: Sendable {
         Principal(user: "\(Self.owner)/\(settings.id)/\(user)", groups: anonymous.groups, roles: [])
     }
 
-    /// Returns the principal for a signed HTTP request. It may read, write and create the topics of these channels.
+    /// Returns the principal for a signed HTTP request. The principal may read, write and create the topics of
+    /// `channels`.
     package func principal(for channels: [PusherChannel]) -> Principal {
         var principal = Principal(user: "\(Self.owner)/\(settings.id)", groups: anonymous.groups, roles: [])
         for channel in channels { principal.grants[channel.topic] = [.read, .write, .create] }
@@ -168,8 +170,8 @@ package final class PusherApps: Sendable {
     package let all: [PusherApp]
     private let byKey: [String: PusherApp]
     private let byID: [String: PusherApp]
-    /// A callback that reports client events and cache misses to the webhooks. No other node sees these events. The
-    /// callback may run on any event loop.
+    /// Reports a client event or a cache miss to the webhooks. Only this node can report these, because other nodes do
+    /// not see them. May be called on any event loop.
     let report: @Sendable (PusherWebhookEvent) -> Void
 
     package static let none = PusherApps([])

@@ -11,8 +11,8 @@ package struct PusherCacheSearch: Sendable {
     /// The search ignores messages after this cursor. If it is nil, the search starts at the newest message.
     private let end: Cursor?
     private var before: Stamp?
-    /// The sizes of the history pages that are still to be read. If these pages contain only client events, the search
-    /// gives up and reports a cache miss.
+    /// How many messages to request in each remaining read of the history. If all the reads find only client events,
+    /// the search gives up and reports a cache miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
     package private(set) var found: Record?

@@ -48,7 +48,7 @@ package struct PusherNamespace: Equatable, Sendable {
     /// The prefix for the topics of private and presence channels; default `$pusher/APP/`. Because of the `$`, a role
     /// that grants access to `#` does not include these topics.
     package var privatePrefix: String
-    /// The start of the topic names of user channels. Each signed-in user has one such channel.
+    /// The prefix for the topics that carry events to a single user. Each signed-in user has one such topic.
     let userPrefix: String
 
     /// The maximum length of a channel name. Pusher allows 164 characters, but its libraries allow 200.
@@ -118,8 +118,8 @@ package struct PusherNamespace: Equatable, Sendable {
 }
 
 extension String {
-    /// Removes a prefix by counting bytes, not characters. Counting characters would remove too much if a combining
-    /// mark follows the prefix, because Swift merges the mark with the preceding character.
+    /// Removes a prefix, byte by byte. Removing characters could remove too much: if a combining mark (such as an
+    /// accent) follows the prefix, Swift treats the mark as part of the prefix's last character.
     fileprivate func droppingBytes(of prefix: String) -> String {
         String(decoding: utf8.dropFirst(prefix.utf8.count), as: UTF8.self)
     }

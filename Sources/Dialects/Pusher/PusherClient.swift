@@ -15,8 +15,9 @@ struct PusherClient {
     /// The users on the client's watchlist who are online. The list is filled during a sign-in, and is nil at all other
     /// times.
     private var onlineAtSignIn: [String]?
-    /// The webhook events for client events that are still being published, in order. Each is reported once the broker
-    /// confirms its publish. The list stays short, because the broker answers in the same iteration of the event loop.
+    /// The webhooks that are waiting for the broker, oldest first. When a client sends an event, its webhook waits here
+    /// until the broker has published the event. The list stays short, because the broker answers in the same iteration
+    /// of the event loop.
     private var unanswered = Deque<PusherWebhookEvent>()
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
@@ -121,8 +122,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // Pusher's protocol has refusals only for subscriptions and client events. For any other request, close the
-        // connection, so that the client does not assume success.
+        // Pusher's protocol can report a refusal only for a subscription or a client event. If any other request is
+        // refused, close the connection, so that the client does not assume success.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):

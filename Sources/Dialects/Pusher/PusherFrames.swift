@@ -25,8 +25,8 @@ enum PusherFrames {
 
     static func event(_ message: Message, in channel: String) -> [UInt8] {
         JSONWriter.object { frame in
-            // Reserved event names can be published through other protocols. Replace them, so that no publisher can
-            // pose as the node.
+            // A client of another protocol could publish an event with a name that Pusher reserves, and so pose as the
+            // node. Rename such events.
             frame.field("event", isReserved(message.event) ? "new-message" : message.event)
             frame.field("channel", channel)
             frame.field("data", data(of: message))

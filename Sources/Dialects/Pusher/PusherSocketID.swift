@@ -2,8 +2,8 @@ import Model
 
 /// The id of a connection: two decimal numbers with a dot between them.
 ///
-/// A publisher passes a socket id to keep an event from reaching that connection. The two numbers encode the
-/// connection's session id, so any node can identify the session without a lookup.
+/// A publisher can pass a socket id with an event. The connection with that id then does not receive the event. The two
+/// numbers encode the connection's session id, so any node can identify the session without a lookup.
 package struct PusherSocketID: Equatable, Sendable {
     package let text: String
     /// The session that this socket id stands for; nil if the two numbers do not form a valid session id.

@@ -6,7 +6,8 @@ struct PusherSubscriptions {
     private let app: PusherApp
     private let report: @Sendable (PusherWebhookEvent) -> Void
     private var subscriptions: [TopicName: PusherSubscription] = [:]
-    /// The subscriptions that wait for a reply, by their number.
+    /// The topics of the subscriptions that are waiting for the broker's reply. The key is the number sent with the
+    /// request.
     private var pending: [UInt32: TopicName] = [:]
     private var lastNumber: UInt32 = 0
 

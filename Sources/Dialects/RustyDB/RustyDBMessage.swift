@@ -11,7 +11,7 @@ struct RustyDBMessage {
     /// The size limit of an id in bytes, including its quotation marks.
     static let idLimit = 256
 
-    /// The list of types, for error messages.
+    /// The known message types, as text for use in error messages.
     static let typesKnown =
         "known types are "
         + ["auth", "ping", "query", "subscribe", "unsubscribe", "publish", "batch"].joined(separator: ", ")

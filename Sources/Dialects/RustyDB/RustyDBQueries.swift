@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// The running queries of one conversation. A query's result is streamed in several messages, sent as one message, or
-/// combined with the other results of its batch.
+/// The running queries of one conversation. A result can reach the client in three ways: in several messages, in one
+/// message, or together with the results of the other queries in its batch.
 struct RustyDBQueries {
     /// The maximum number of queries in a batch.
     static let batchLimit = 100
@@ -26,7 +26,7 @@ struct RustyDBQueries {
         var rows = Rows()
     }
 
-    /// Rows as JSON, in one buffer. A buffer for each row would take many times the size of a short row.
+    /// Rows as JSON, all in one buffer. Separate buffers would need many times more memory if the rows are short.
     private struct Rows {
         /// The rows, separated by commas.
         private(set) var bytes: [UInt8] = []

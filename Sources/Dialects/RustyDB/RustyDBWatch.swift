@@ -5,8 +5,9 @@ import Model
 /// The conversation with a client that watches a RustyDB collection (a table in Roost).
 ///
 /// The client receives each change as a `data` message whose `status` is `change`. The message includes a
-/// `resumeToken`. To continue after that change, the client reconnects to any node with the token as `resume_token` in
-/// the URL. Without a token, it receives only new changes. The only message that a client can send is `ping`.
+/// `resumeToken`. When the client reconnects, it can put this token in the URL parameter `resume_token`. Any node then
+/// continues after that change. Without a token, the client receives only new changes. The only message that a client
+/// can send is `ping`.
 package final class RustyDBWatchConversation: Dialect {
     package static let name = "RustyDBWatch"
 
@@ -59,9 +60,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. If it is not, this request fails.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Each event needs this connection's own resume token, so it cannot use the frame that all subscribers
-            // share. A subscription with a condition makes the broker pass each message to this object for encoding.
-            // That is the only reason for this filter on event names.
+            // The filter on event names exists only for its side effect: when a subscription has a filter, the broker
+            // lets this object encode each message. The frame that other subscribers share would not work here, because
+            // each event must carry this connection's own resume token.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -38,8 +38,8 @@ package final class SQLatteConversation: Dialect {
     }
 
     package var heldBytes: Int {
-        // A waiting query keeps its whole frame in memory. This sum may be too high, because a frame with several
-        // queries is counted once for each.
+        // A waiting query keeps its whole frame in memory. If several queries arrived in one frame, this sum counts
+        // that frame several times.
         let waitingBytes: Int = waitingQueries.reduce(0) { $0 + $1.data.text.count }
         return waitingBytes + queries.heldBytes + subscriptions.heldBytes
     }

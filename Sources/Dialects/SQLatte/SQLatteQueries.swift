@@ -81,7 +81,10 @@ struct SQLatteQueries {
         return (sql, query.parameters)
     }
 
-    /// Adds a part of a result. Returns the messages to send, and how the query ended if this was the last part.
+    /// Adds a chunk to a query's result.
+    ///
+    /// - Returns: `texts` holds the messages to send. `completion` says how the query ended, and is nil until the last
+    ///   chunk.
     mutating func add(_ chunk: QueryChunk, to number: UInt32) -> (texts: [[UInt8]], completion: Completion?) {
         guard var query = queries.removeValue(forKey: number) else { return ([], nil) }
         let id = Self.id(number)
@@ -133,8 +136,8 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// The time in milliseconds after which a query's estimated progress reaches about 50 %. The estimate is used for
-    /// queries that read no messages.
+    /// If a query reads no messages, its progress is estimated from the elapsed time. After this many milliseconds, the
+    /// estimate is about 50 %.
     private static let halfTime: Int64 = 10_000
 
     /// Returns a query's progress: the percentage of messages that it has read. The value is capped at 99, because a

@@ -12,13 +12,13 @@ struct SQLatteSubscriptions {
     /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [String] = []
     private var lastNumber: UInt32 = 0
-    /// The `subscribe` and `unsubscribe` requests that are not answered yet. Each entry holds the prepared answer, and
-    /// the number of broker replies that must arrive before it is sent.
+    /// The `subscribe` and `unsubscribe` requests that are not answered yet. `text` is the prepared answer for the
+    /// client. `missing` is the number of replies that must still come from the broker before the answer is sent.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
     /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100
 
-    /// The size of the answers that wait for the broker's replies, in bytes.
+    /// The total size of the prepared answers in `waiting`, in bytes.
     var heldBytes: Int { waiting.values.reduce(0) { $0 + $1.text.count } }
 
     var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
@@ -80,7 +80,8 @@ struct SQLatteSubscriptions {
         guard var change = waiting[number] else { return nil }
         if case .refused(let refusal) = reply {
             waiting[number] = nil
-            // After a refusal, it is unknown which subscriptions are active. The client has to subscribe again.
+            // The broker refused one command, but the others may have succeeded. So it is unclear which subscriptions
+            // are active, and the client has to subscribe again.
             events = []
             return SQLatteReplies.refusal(refusal, to: method)
         }

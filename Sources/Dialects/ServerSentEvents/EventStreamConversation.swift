@@ -10,8 +10,8 @@ import Model
 /// line break in a message (CR, LF or CR LF) reaches the client as LF.
 ///
 /// Each `id:` line holds the stream's position in all its topics (see ``EventStreamPositions``). A client sends it back
-/// as `Last-Event-ID` to resume on any node. If a position advances without a message, the stream sends an `id:` line
-/// without data. Browsers store that id and raise no event.
+/// as `Last-Event-ID` to resume on any node. Sometimes the position changes although there is no message to send. The
+/// stream then sends only an `id:` line. Browsers store that id and raise no event.
 ///
 /// The query parameter `since` accepts an event id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID`
 /// overrides it, because a reconnecting browser repeats the original URL with its outdated `since`.
@@ -35,10 +35,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     private let isForEverything: Bool
     private let since: Command.Since?
     private var positions: EventStreamPositions
-    /// The positions to use for event ids until all subscriptions are active; nil afterwards.
+    /// The positions to put in event ids until all subscriptions are active; nil afterwards.
     ///
-    /// Topics that are still pending stay at the client's requested start (`since`). So a client that disconnects early
-    /// resumes them from there and misses no messages.
+    /// Until a topic's subscription is active, its position here is the one that the client asked for in `since`. So a
+    /// client that disconnects during this time misses no messages when it resumes.
     private var earlyPositions: EventStreamPositions?
     /// The number of pending subscriptions.
     private var waiting: Int
@@ -68,7 +68,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package var authenticationGate: AuthenticationGate? { nil }
 
     package func initialRequests() -> [Request] {
-        // Send one command per topic, so that an error can tell the client which topic was refused.
+        // Subscribe to each topic with a separate command. If one is refused, the error can then name the topic.
         filters.map { filter in
             Request(
                 reference: RequestReference(id: nil, method: filter.text),
@@ -99,8 +99,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // A stream without `topics` subscribes to `$schedules` automatically. Do not report a refusal, because the
-            // client never asked for that topic.
+            // A stream without `topics` subscribes to `$schedules` automatically. The broker has refused that
+            // subscription. Do not tell the client, which never asked for that topic.
             countAnsweredSubscription()
             return []
         case .refused(let refusal):
@@ -152,7 +152,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         return EventStreamText.event(writer.bytes)
     }
 
-    /// The `id:` line with the current position, followed by the empty line that ends the event.
+    /// The end of an event: an `id:` line that says how far the client has read, and then an empty line.
     private var id: [UInt8] {
         let text: String = earlyPositions?.text(isWhole: false) ?? positions.text(isWhole: waiting == 0)
         return Array("id: \(text)\n\n".utf8)

@@ -11,16 +11,16 @@ import Model
 /// - the number of topics, then the name and the partition list of each. Each partition has an index into the origins,
 ///   the topic's generation, and an offset.
 ///
-/// An id has at most ``textLimit`` bytes. To stay within that limit, it omits the topics that have been idle longest. A
-/// client resumes an omitted topic by time, starting ``margin`` before the id's time, and so may receive some messages
-/// twice.
+/// An id has at most ``textLimit`` bytes. If the topics do not all fit, those that have been idle longest are omitted.
+/// When a client resumes, each omitted topic starts at the time in the id minus ``margin``. So the client may receive
+/// some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
     /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// The overlap when a client resumes a topic that its event id omits: 60 s. If the id's time is 12:00:00, the topic
-    /// is read from 11:59:00.
+    /// How far back a resumed stream starts in a topic that is missing from the event id: 60 s. If the id's time is
+    /// 12:00:00, the topic is read from 11:59:00.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an event id before base64url encoding, in bytes. The id's header is not counted.

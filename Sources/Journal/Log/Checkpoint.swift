@@ -1,7 +1,9 @@
 import Model
 
-/// A snapshot of the log's state. At startup, the log rebuilds its state by reading its segment files. The snapshot
-/// supplies the state that came from segments that have since been deleted.
+/// A snapshot of the log's state.
+///
+/// At startup, the log rebuilds its state by reading its segment files. But old segments may have been deleted. The
+/// snapshot preserves the state that came from them.
 struct Checkpoint: Sendable {
     var registry = Registry()
     var vector = VersionVector()

@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // `record.seen` counts the system records (topic and membership changes) that the same writer wrote before this
-        // record. A node accepts a record only after it has received those. So count them as received, even if some
-        // have since been damaged.
+        // Before this record, its writer had written `record.seen` system records (topic and membership changes). This
+        // node accepted the record only after all of those had arrived. So mark those system records as received, even
+        // if some have since been damaged on disk.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -138,8 +138,8 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // Look for the index first, to save a registry lookup. If the index exists, so does the topic, because deleting
-        // a topic drops its index.
+        // If the topic has an index, the topic still exists: deleting a topic also removes its index. So check for the
+        // index first, and ask the registry only if there is none.
         if let topic = topics.position(of: key) {
             let isNew = topics[valueAt: topic].append(
                 message, of: record, sequence: sequence, segment: number, position: position, size: size,
@@ -204,13 +204,12 @@ extension Log {
         if let name { dropEnded(name) }
     }
 
-    /// Drops the indexes of deleted topics with this name. A name can be deleted and created many times; each such
-    /// topic is one generation.
+    /// Drops the indexes of deleted topics with this name. There can be several, because a topic can be deleted and
+    /// then created again. Each new topic gets a higher generation number.
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Check only the most recently deleted generations. The indexes of older generations were already dropped when
-        // those generations were deleted.
+        // Look back only 64 generations. Earlier calls have already dropped the indexes of older generations.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }

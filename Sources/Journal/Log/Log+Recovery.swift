@@ -3,11 +3,12 @@ import Model
 extension Log {
     /// Opens a log. Creates one if the directory is empty.
     ///
-    /// After a clean ``close()``, this loads the saved indexes. Otherwise it rebuilds them by reading every segment. It
-    /// skips damaged parts, and truncates an unfinished write at the end.
+    /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
+    /// segment. It skips damaged parts, and truncates an unfinished write at the end.
     ///
-    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to one duplicate window of messages. The
-    ///   window ends at the newest message that is not in the future. Pass nil to keep messages of any age.
+    /// - Parameter now: the current time. It limits ``Recovered/recent`` to the messages that are new enough to matter
+    ///   for detecting duplicates. Their age is measured from the newest message that is not dated after `now`. Pass
+    ///   nil to keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -118,8 +119,9 @@ struct Recovery {
         }
     }
 
-    /// Finds how far the log is known to be synced. Each batch header records how far the log was synced when the batch
-    /// was written. That point only moves forward, so it is enough to read the newest segment that contains a batch.
+    /// Finds the last record that is known to be synced. Each batch header stores the number of the last record that
+    /// was synced at the time. This number never decreases, so it is enough to read the newest segment that contains a
+    /// batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -142,8 +144,8 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // End the duplicate window at the newest message rather than at `now`. Otherwise, a forward jump of the
-            // clock would discard the ids of messages published just before the restart.
+            // Measure the age of each id from the newest message, not from `now`. The clock may have jumped forward
+            // during the restart, which would make even the newest ids look too old to keep.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

@@ -14,8 +14,8 @@ extension Log {
     /// stopped.
     static let scanBudget = 1 << 20
 
-    /// Reads the records written by one node process (origin), in log order. The result also lists the journal
-    /// positions whose records no longer exist.
+    /// Reads the records that one node process (origin) wrote, in log order. The result also says which of its records
+    /// no longer exist.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
         try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
             try SegmentStep(of: segment, at: position, length: length, in: storage)
@@ -121,7 +121,8 @@ extension Log {
         }
     }
 
-    /// Adds a record to the scan's result. If the log lacks records that precede it, first reports those as absent.
+    /// Adds a record to the scan's result. If earlier records are missing from the log, the result first lists them as
+    /// absent.
     ///
     /// Returns false if the scan must stop: the result is full, the requested range has ended, or earlier records are
     /// awaiting repair.
@@ -143,9 +144,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // The peer will not accept this record until it has the same writer's earlier system records (topic and
-            // membership changes). Report any that this log no longer has as absent, so that the peer does not wait for
-            // them.
+            // Before the peer accepts this record, it needs the same writer's earlier system records (topic and
+            // membership changes). This log may no longer have some of them. Mark those as absent, so that the peer
+            // does not wait for them.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -157,8 +158,8 @@ extension Log {
         return true
     }
 
-    /// Adds a note to the scan's result that this log no longer has the records up to `position`. If any of them may
-    /// still be repaired, adds nothing and returns false.
+    /// Marks the records up to `position` as absent in the scan's result, because this log no longer has them. If a
+    /// repair could still restore any of them, marks nothing and returns false.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {

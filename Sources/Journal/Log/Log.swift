@@ -12,8 +12,8 @@ package struct Log: Sendable {
     var segments = Segments()
     var topics: MessageIndexes
     var cache = RecordCache()
-    /// Says where in the log the recent message ids begin, so that a restart can load them without reading the whole
-    /// log.
+    /// Remembers which part of the log holds the recent message ids. After a restart, the node reads only that part to
+    /// load the ids.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage: RingUsage
     /// The registry (topics, members and schedules) that results from applying all records in the log.

@@ -19,10 +19,12 @@ package struct LogSettings: Sendable {
     package var duplicateWindow: Duration = .seconds(300)
     /// The maximum number of recent message ids that recovery returns. Default 1,000,000.
     package var recentLimit = 1_000_000
-    /// A closed segment is rewritten when at least this fraction of its bytes is no longer retained. Default 0.75.
+    /// A closed segment is rewritten when at least this fraction of its bytes belongs to records that the log no longer
+    /// needs. Default 0.75.
     package var rewriteShare = 0.75
-    /// How long the log remembers the last offsets that an exited node process wrote, counted from that process's last
-    /// record. The offsets are also kept for as long as any of the process's messages is retained. Default 90 days.
+    /// After a node's process has exited, the log still remembers the last offsets that the process wrote. This is how
+    /// long it remembers them, counted from the process's last record. Default 90 days. The log never forgets the
+    /// offsets while it still has a message from that process.
     package var epochMemory: Duration = .seconds(90 * 86_400)
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
     /// no reserve.

@@ -17,12 +17,13 @@ package struct Recovered: Sendable {
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
     /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
-    /// The unfinished write that was cut off the end of the log. The cut is at the first damaged batch that is not
-    /// known to have been synced.
+    /// The unfinished write that was removed from the end of the log. Recovery looks for the first damaged batch that
+    /// may never have been synced. It removes that batch and everything after it.
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []
-    /// For each node, the newest epoch (process lifetime) that the log has removed from its indexes.
+    /// For each node, the newest epoch that the log no longer tracks in its indexes. An epoch is one run of a node's
+    /// process.
     package var forgotten: [NodeID: Epoch] = [:]
     /// The number of records in the log.
     package var records = 0

@@ -11,7 +11,8 @@ extension Recovery {
         }
     }
 
-    /// Adds a segment's records to the indexes. Returns false if the log ends in this segment.
+    /// Adds a segment's records to the indexes. Returns false if the log was cut off in this segment, for example by a
+    /// power failure.
     mutating func read(_ firstSequence: UInt64) throws(LogError) -> Bool {
         let bytes = try contents(of: firstSequence)
         let name = SegmentFormat.name(of: firstSequence)
@@ -19,13 +20,13 @@ extension Recovery {
         var isRewritten = false
         switch SegmentFormat.verdict(onHeader: bytes) {
         case .valid(let location) where location.segment == .max:
-            // A rewritten segment was synced as a whole, and its header contains its length.
+            // This segment was rewritten and synced as a whole. Its header says how long the file should be.
             length = max(bytes.count, location.length)
             isRewritten = true
         case .valid(let previous):
             markTruncated(before: previous)
-            // After a power failure, this segment may exist although the end of the previous segment was lost. If so,
-            // discard this segment and end the log at the previous one.
+            // A power failure can destroy the end of the previous segment but leave this segment on disk. In that case,
+            // discard this segment. The log then ends with the previous one.
             guard
                 isDurable(firstSequence, SegmentFormat.headerSize - 1) || previous == .start
                     || previous == log.segments.end
@@ -37,8 +38,10 @@ extension Recovery {
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:
-            // The header is missing or invalid. If it was never synced, a power failure interrupted the segment's
-            // creation: discard the segment. If it was synced, the file is damaged: read the rest of it.
+            // The header is missing or invalid. There are two cases:
+            // - The header was never synced. A power failure happened while the segment was being created, so discard
+            //   the segment.
+            // - The header was synced, and was damaged later. Read the rest of the file.
             guard isDurable(firstSequence, SegmentFormat.headerSize - 1) else {
                 recovered.truncated = LogHole(file: name, from: 0, to: bytes.count)
                 log.segments.append(firstSequence: firstSequence, size: 0)
@@ -109,8 +112,8 @@ extension Recovery {
                 }
                 indexPending(&pending, in: number)
                 addHole(range, in: number)
-                // The damage starts in synced data and continues into data that was never synced. Truncate the log at
-                // the end of the synced data.
+                // The first part of the damaged range was synced to disk, but the last part was not. Truncate the log
+                // where the synced data ends.
                 if range.upperBound == end, !isDurable(firstSequence, end - 1) {
                     return endLog(at: max(durable.length, start), of: end, pending: &pending, in: number)
                 }

@@ -11,17 +11,18 @@ package struct Segment: Sendable {
     package var size: Int
     /// The total size of the retained messages in this segment, in bytes on disk.
     package var liveBytes = 0
-    /// The total size in bytes of the records that change topics or members. The segment can be deleted even if it
-    /// holds such records, because a checkpoint stores their effect.
+    /// The total size in bytes of the records that change topics or members. These records do not prevent the segment
+    /// from being deleted, because a checkpoint stores the resulting topics and members.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
-    /// The highest position of each journal in this segment.
+    /// For each journal, the position of its last record in this segment.
     private(set) var positions = VersionVector()
-    /// The lowest position of each journal in this segment, or 0 if the segment has no record of that journal.
+    /// For each journal, the position of its first record in this segment; 0 if the segment has no record of that
+    /// journal.
     private(set) var firstPositions = VersionVector()
-    /// A sparse index with one entry per 64 KiB of the file. An entry holds a batch's first local sequence number and
-    /// its file position.
+    /// A sparse index with one entry per 64 KiB of the file. Each entry describes a batch: the local sequence number of
+    /// its first record, and where the batch begins in the file.
     private(set) var marks: [(sequence: UInt64, position: Int)] = []
     /// Damaged byte ranges of the file, ascending.
     var holes: [Range<Int>] = []

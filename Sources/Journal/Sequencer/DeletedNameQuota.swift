@@ -3,24 +3,24 @@ import Model
 /// Limits how fast each user can create and delete topics with new names. The registry remembers every deleted name
 /// forever, so without a limit one user could fill the memory.
 ///
-/// The quota applies once the deleted names exceed their memory limit. Each deletion then adds a fixed amount of time
-/// to the debt of the topic's owner, and the debt shrinks as time passes. A user with a day or more of debt cannot
-/// create topics with new names. Deletions are never refused.
+/// The quota applies once the deleted names exceed their memory limit. Each user then has a *debt*, measured in time.
+/// Deleting a topic adds a fixed amount to the debt of the topic's owner. The debt shrinks by one second every second.
+/// A user who owes a day or more cannot create topics with new names. Deletions are never refused.
 struct DeletedNameQuota: Sendable {
-    /// The memory in bytes that the name of one deleted topic uses. A purged name is smaller because only its hash is
-    /// kept.
+    /// How many bytes of memory the registry needs to remember one deleted topic. If the topic was purged, the registry
+    /// keeps only a hash of the name, which needs less.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// The number of days that one user needs to fill `limit` bytes with purged names, when deleting topics at the
-    /// highest allowed rate. That rate is derived from this value.
+    /// Determines how fast a user may delete topics. At the highest allowed rate, one user needs this many days to fill
+    /// `limit` bytes with purged names.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// How much time one deletion adds to the debt of the topic's owner.
+    /// Each time a topic is deleted, this much time is added to its owner's debt (see ``DeletedNameQuota``).
     private let cost: Duration
-    /// For each owner, the time at which the owner's debt is paid off. A restart clears all debts.
+    /// For each owner, the time at which the owner's debt will have shrunk to zero. A restart clears all debts.
     private var debtEnds: [String: WallTime] = [:]
-    /// The size of `debtEnds` at which expired entries are next removed.
+    /// When `debtEnds` grows to this many entries, the expired ones are removed.
     private var pruningCount = 0
 
     /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.

@@ -10,15 +10,15 @@ package struct LoopMailboxes: Sendable {
     /// The approximate memory that one record uses, in bytes, excluding its payload.
     static let overhead = 512
 
-    /// An event loop is woken when more bytes than this are queued for it, even if its wakeups are suspended. 128 KiB
-    /// holds at most 256 records, few enough to deliver in one step.
+    /// 128 KiB. If more bytes than this are queued for an event loop, the loop is woken, even if its wakeups are
+    /// suspended. At most 256 records fit into this size, so the loop can deliver them without a pause.
     static let suspendedLimit = 128 << 10
 
-    /// The minimum number of queued topic changes that can count as a backlog.
+    /// A mailbox with fewer topic changes than this never counts as having a backlog of topic changes.
     private static let topicChangeAllowance = 4
-    /// The most subscription updates that the queued topic changes may cause before they count as a backlog. 8,192
-    /// updates take about 20 ms. The limit is low because an event loop may process several such queues before it
-    /// answers a request.
+    /// Each topic change in a mailbox may have to update every wildcard subscription of the loop. If that makes more
+    /// than this many updates in total, the mailbox has a backlog. 8,192 updates take about 20 ms. The limit is low
+    /// because a loop may empty its mailbox several times before it answers a request.
     private static let subscriptionUpdateLimit = 8_192
 
     private var boxes: [Box]
@@ -83,8 +83,8 @@ package struct LoopMailboxes: Sendable {
         return woken
     }
 
-    /// Stops waking an event loop for ordinary messages until it next empties its mailbox. It is still woken for other
-    /// records, such as topic changes and messages in system topics.
+    /// Stops waking an event loop for ordinary messages, until the next time that the loop empties its mailbox. Other
+    /// records still wake the loop, such as topic changes and messages in system topics.
     package mutating func suspendWakeups(of loop: Int) { boxes[loop].areWakeupsSuspended = true }
 
     private static func canWait(_ record: Record) -> Bool { record.message?.topic.isSystem == false }

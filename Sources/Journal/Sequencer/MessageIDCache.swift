@@ -43,7 +43,7 @@ struct MessageIDCache {
         return known.receipt
     }
 
-    /// Returns the message with this key if it arrived within the duplicate window of `now`; otherwise nil.
+    /// Returns the message with this key, if it arrived close enough to `now` to count as a duplicate; otherwise nil.
     func find(_ key: RepeatKey, arrivedNear now: HybridTime) -> Receipt? {
         guard let known = messages[key], known.arrival.isWithin(settings.window, of: now) else { return nil }
         return known.receipt
@@ -52,8 +52,8 @@ struct MessageIDCache {
     /// Whether two timestamps are close enough for their messages to count as duplicates.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// Returns the local sequence number of the second copy of the message with this key, or nil if this node stored
-    /// none. A retry is stored as a second copy only if another server process accepted the original.
+    /// If this node has stored the message with this key twice, returns the local sequence number of the second copy. A
+    /// message is stored twice only if the original and the retry were accepted by different server processes.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

@@ -9,8 +9,8 @@ struct RowHeads: Sendable {
     private(set) var count: Int
     /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
     private let limit: Int
-    /// How many rows each publisher has added beyond the row limit. A restart resets the counts, because the index on
-    /// disk does not record who published a row.
+    /// For each publisher, how many rows it has added after `limit` was reached. A restart resets the counts, because
+    /// the index on disk does not record who published a row.
     private var reserveUse: [String: Int] = [:]
     /// See ``Sequencer/isShortOfMemory``.
     var isShortOfMemory = false
@@ -21,12 +21,12 @@ struct RowHeads: Sendable {
         count = tables.values.reduce(0) { $0 + Self.weight(of: $1) }
     }
 
-    /// The new version of a row that a publish creates.
+    /// The result of publishing to a row: the row's new version.
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// The value of the row being deleted, as the caller read it earlier. Nil if the row has changed since then, or
-        /// if this change is not a deletion.
+        /// For a deletion, the row's last value. The caller read this value before it asked for the deletion. Nil if
+        /// the row has changed since that read, or if this is not a deletion.
         var formerPayload: [UInt8]?
     }
 
@@ -42,9 +42,9 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // A retry must not be readable by more users than the original write. Otherwise a node that receives the
-            // retry first could show the old value to users who were given access later. Copy the original's readers.
-            // If the row has been overwritten since, they are unknown, so allow no readers.
+            // This is a retry, so give it the same readers as the original write. Another node may receive the retry
+            // first, and must not show the old value to users who got access only later. If the row has been
+            // overwritten since, the original readers are unknown, so allow no readers.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
@@ -74,8 +74,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // Always allow a public row to be made private, even if its new list of readers counts as one extra row toward
-        // the limit.
+        // Making a public row private adds a list of readers, so the row may now count as one row more. Allow this even
+        // if the row limit is reached.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]

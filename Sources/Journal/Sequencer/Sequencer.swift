@@ -3,9 +3,9 @@ import Model
 /// Assigns numbers to every record that reaches this node. A new record gets its position in the journal, its offset in
 /// the topic, its time and its local sequence number.
 ///
-/// The sequencer is a plain value, and its owner protects it with a lock. It appends each record to a batch. Under the
-/// same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that all of them
-/// see the same order.
+/// The sequencer is not thread-safe, so the caller must hold a lock. The sequencer appends each record to a batch.
+/// Before releasing the lock, the caller passes the batch to all event loops, the log thread and the control plane.
+/// That way, they all see the records in the same order.
 package struct Sequencer: Sendable {
     /// Identifies this process as the writer of records: the node's id and its current epoch.
     package let origin: Origin
@@ -22,11 +22,11 @@ package struct Sequencer: Sendable {
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
     private var deletedNames: DeletedNameQuota?
-    /// For each topic, identifies the last settings change that `restateSettings` copied, so that no change is copied
+    /// For each topic, the stamp of the last change that `restateSettings` copied. This prevents copying a change
     /// twice.
     private var restated: [TopicName: Stamp] = [:]
-    /// The topics that refuse publishes from this node's clients because the log's index is short of memory. Records
-    /// from peers are still accepted.
+    /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
+    /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
@@ -65,8 +65,8 @@ package struct Sequencer: Sendable {
     /// The number of message ids that are remembered to recognize duplicates.
     package var recentCount: Int { recent.count }
 
-    /// The effective duplicate window. It is shorter than the configured window if more ids arrive than the cache can
-    /// hold.
+    /// How far back the node can currently detect duplicate message ids. This is normally the configured duplicate
+    /// window. It is shorter if more ids arrive than the cache can hold.
     package var recentWindow: Duration { recent.window(at: clock.last) }
 
     /// Returns the last offset of each of the topic's partitions. The result is empty for an unknown topic.
@@ -153,8 +153,8 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Calls `restateSettings` for the topic. For a dead-letter topic, also calls it for the source topic, whose
-    /// settings decide who may read the dead letters.
+    /// Writes a copy of the topic's last settings change, if needed (see `restateSettings`). For a dead-letter topic,
+    /// does the same for the source topic, because the source's settings decide who may read the dead letters.
     private mutating func restateReadPermissions(
         of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]
     ) {
@@ -168,13 +168,15 @@ package struct Sequencer: Sendable {
     /// copied only once.
     ///
     /// Suppose that node A makes a topic private and node B then publishes to it. Node C could receive B's message
-    /// before A's change, and deliver it to everybody. The copy prevents this, because C always applies B's earlier
-    /// topic changes before B's messages (see `Record.seen`).
+    /// before A's change, and deliver the message to everybody. So B writes a copy of the change first. C always
+    /// applies B's earlier topic changes before B's messages (see `Record.seen`).
     ///
-    /// The copy's revision is one lower than the original's, so it never overrides the original. It still overrides the
-    /// older settings, because its timestamp is later.
+    /// The copy must override the older settings, but not the original change. So its revision number is one lower than
+    /// the original's. The older settings may have that same revision number, but then the copy wins because its
+    /// timestamp is later.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // Skip a change with revision 0. It is already a copy, and a further copy would need a negative revision.
+        // Do not copy a change with revision 0, because the copy would need revision −1. Such a change is itself a
+        // copy.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -189,12 +191,13 @@ package struct Sequencer: Sendable {
     /// If the draft is a duplicate, returns the receipt of the original message.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
-        // A duplicate can have a very different timestamp if one node's clock is wrong. So also search by arrival time.
+        // If one node's clock is wrong, a retry and its original can have very different timestamps. So also search by
+        // the time at which the original arrived.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original's timestamp is in the future. If this node stored the retry as a duplicate, the retry would
-            // inherit that timestamp, and the node's clock would jump to it after a restart. To avoid that, treat a
-            // retry that must be stored as a new message.
+            // The draft repeats a message whose timestamp is in the future. A stored duplicate would get the same
+            // timestamp, and after a restart this node's clock would jump to that time. So if the draft needs its own
+            // record, return nil: it then becomes a new message.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -231,8 +234,8 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // The source topic replaced an older topic of the same name, so write that topic's deletion again. A peer
-            // that missed the deletion would show the new dead letters to the old topic's readers.
+            // These dead letters belong to `source`, and an older topic of that name was deleted. Write the deletion
+            // again, in case a peer missed it. Such a peer would show the new dead letters to the old topic's readers.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -246,9 +249,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If an earlier topic had this name, write its deletion again. A peer that missed the deletion would otherwise
-        // keep publishing to the old topic, even after confirming the new one. The deletion goes after the creation so
-        // that the peer never sees the name as unused.
+        // If an earlier topic had this name, repeat the record that deleted it. A peer that missed that record would
+        // confirm the new topic, but keep publishing to the old one. Write the creation first, so that the peer never
+        // sees the name as unused.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -272,8 +275,9 @@ package struct Sequencer: Sendable {
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
-        // Give a change that removes rights a much higher revision, so that it wins conflicts. Every change carries all
-        // the settings, so a concurrent change of retention could otherwise restore the old rights.
+        // When two changes conflict, the higher revision wins and replaces all the settings. So a concurrent change to
+        // the retention could bring back rights that this change removes. To prevent that, give a change that removes
+        // rights a much higher revision.
         let removesRights = !settings.permission.covers(topic.settings.permission)
         let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
@@ -285,7 +289,7 @@ package struct Sequencer: Sendable {
             at: wall, into: &batch)
     }
 
-    /// Sequences the deletion of a topic. Returns its last definition.
+    /// Creates the record that deletes a topic. Returns the topic's last definition.
     ///
     /// - Parameter known: the definition that the caller used to check permissions, or nil. If the topic's permissions
     ///   have changed since then, the call is refused.
@@ -301,8 +305,8 @@ package struct Sequencer: Sendable {
 
     /// Replaces a topic with an empty one that has the same owner, groups and settings. Returns the new definition.
     ///
-    /// The new topic's creation is written first, but takes effect only when the old topic's deletion follows. So no
-    /// node ever sees the name as unused.
+    /// This method writes two records. The first creates the new topic, and the second deletes the old one. The new
+    /// topic takes effect only with the second record. So every node sees a topic with this name at all times.
     ///
     /// - Parameter known: the definition that the caller used to check permissions. If the topic's permissions have
     ///   changed since then, the call is refused.
@@ -328,7 +332,7 @@ package struct Sequencer: Sendable {
         append(.member(member), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences the permanent removal of a member. Does nothing if it was already removed.
+    /// Creates the record that permanently removes a member. Does nothing if the member was already removed.
     package mutating func remove(_ departure: DepartureRecord, at wall: WallTime, into batch: inout [Sequenced]) {
         let time = clock.next(at: wall)
         guard registry.merge(departure, stamp: Stamp(time: time, origin: origin)) else { return }
@@ -342,8 +346,8 @@ package struct Sequencer: Sendable {
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Writes a purge record, which makes every node permanently forget the names of all deleted topics, now and in the
-    /// future. Does nothing if purging is already on.
+    /// Turns purging on by writing a purge record. Every node then permanently forgets the names of all deleted topics,
+    /// including topics that are deleted later. Does nothing if purging is already on.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -365,8 +369,10 @@ package struct Sequencer: Sendable {
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
     }
 
-    /// Applies a record to its table row. Returns whether the record is now the row's newest version, and the users who
-    /// could read the previous version.
+    /// Applies a record to its table row.
+    ///
+    /// - Returns: `isNewest` says whether the record is now the row's newest version. `replaced` holds the users who
+    ///   could read the previous version.
     private mutating func mergeRow(_ record: Record) -> (isNewest: Bool, replaced: FormerReaders)? {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
@@ -410,8 +416,9 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen the record before, but `rows` may lack it if the copy on disk was damaged at startup.
-            // Merge it again in case the peer is sending it as a repair, so that later writes to the row build on it.
+            // This node has seen the record before, but the peer may be sending it as a repair. If the copy on disk was
+            // damaged at startup, the record is missing from `rows`. So merge it again: later writes to the row must
+            // build on it.
             _ = mergeRow(record)
             return .known
         }
@@ -532,8 +539,8 @@ package struct Sequencer: Sendable {
         case shown
         /// The message has expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// The message is a duplicate, but its timestamp is earlier than that of the copy that arrived first. Only
-        /// queue groups receive it.
+        /// The message is a duplicate, but it has an earlier timestamp than the copy that arrived first. Only queue
+        /// groups receive such a duplicate (see `Sequenced.isEarlierCopy`).
         case earlierCopy
     }
 
@@ -546,7 +553,8 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // Always hide the duplicate if it was published to an earlier, deleted topic with the same name.
+            // The generations differ if the duplicate was published to an earlier topic with the same name. That topic
+            // has been deleted, so such a duplicate is always hidden.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -580,8 +588,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// Returns the receipt for a duplicate of this message. `sequence` identifies the local record that the publisher's
-    /// acknowledgement must wait for.
+    /// Returns the receipt for a duplicate of this message. The publisher gets its acknowledgement only after the
+    /// record with the local sequence number `sequence` is stored.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

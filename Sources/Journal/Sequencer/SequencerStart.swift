@@ -32,12 +32,12 @@ package struct SequencerStart: Sendable {
         }
     }
 
-    /// Estimates when each message in `recent` arrived, based on its timestamp.
+    /// Estimates when each message in `recent` arrived. The estimate is the message's timestamp, with two corrections:
     ///
-    /// No estimate is earlier than the start of this process. A timestamp may come from a peer with a slow clock, which
-    /// would otherwise make the message's id expire too early.
-    ///
-    /// No estimate is later than the next message's estimate. This corrects timestamps that are wrongly in the future.
+    /// - A time before the start of this process is moved up to that start. Otherwise, a peer with a slow clock could
+    ///   make the message's id expire too early.
+    /// - A time after the next message's estimate is moved back to that estimate. This corrects timestamps from a clock
+    ///   that runs ahead.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -77,15 +77,14 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`.
-    /// A row with a long key or many readers counts as several rows: see ``RowSize``.
+    /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`. A row
+    /// with a long key or many readers counts as several rows: see ``RowSize``.
     ///
-    /// One user who fills the tables must not block all other users. So after the limit is reached, each user can still
-    /// add up to 5% of the limit, and all users together up to 25%. With the default of 1,000,000 rows, that is 250,000
-    /// extra rows in total, and 50,000 per user.
+    /// One user who fills the tables must not block all other users. So there is a reserve on top of the limit: 250,000
+    /// rows by default (25% of the limit). Each user may take 50,000 of these rows (5% of the limit).
     package var rows = 1_000_000
-    /// The memory limit for the names of deleted topics, in bytes; nil means no limit. Above the limit, users who
-    /// delete many topics must wait before they create topics with new names.
+    /// The memory limit for remembering which topics were deleted, in bytes; nil means no limit. Once the limit is
+    /// exceeded, a user who deletes many topics must wait before creating a topic with a new name.
     package var deletedNameBytes: Int?
 
     package init() {}

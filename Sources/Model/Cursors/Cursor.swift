@@ -8,8 +8,9 @@
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// The summary entries, which keep the cursor small. For each node, this is the latest epoch that the reader has
-    /// read to the end. The node's earlier epochs count as read too. A node starts a new epoch at each restart.
+    /// The summary entries, which keep the cursor small. A node starts a new epoch at each restart. For each node, this
+    /// dictionary holds the latest epoch that the reader has read to the end. The node's earlier epochs count as read
+    /// too.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// Identifies the series of partitions that one node has written in one topic. Each restart of the node adds a
@@ -23,8 +24,8 @@ package struct Cursor: Equatable, Sendable {
 
     /// The maximum number of partitions in a cursor from a client.
     package static let maximumPartitions = 16_384
-    /// The offset that marks a summary entry. Such an entry means that the reader has seen all messages that a node
-    /// wrote in one epoch and in all earlier epochs.
+    /// A special offset that means "read to the end". It covers the partition that it is stored with, and all earlier
+    /// partitions that the same node wrote in the topic.
     ///
     /// The value is 2⁵³ − 1, the largest integer that every JSON parser represents exactly. No real offset reaches it.
     package static let completeOffset: UInt64 = 9_007_199_254_740_991
@@ -66,7 +67,8 @@ package struct Cursor: Equatable, Sendable {
         if offset > held { held = offset }
     }
 
-    /// All partitions in order, with their offsets. The offset of a summary entry is ``completeOffset``.
+    /// All partitions in order, with their offsets. A partition that is marked as completely read has the offset
+    /// ``completeOffset``.
     package var sorted: [(partition: Partition, offset: UInt64)] {
         var entries = offsets
         for partition in completePartitions { entries[partition] = Self.completeOffset }
@@ -74,8 +76,8 @@ package struct Cursor: Equatable, Sendable {
     }
 }
 
-// Summary entries keep a cursor small. One such entry says that the reader has seen everything that a node wrote up to
-// the end of an epoch. It replaces the entries for that epoch and all earlier ones.
+// Summary entries keep a cursor small. A summary entry means: "I have read everything that this node wrote up to the
+// end of this epoch." The cursor then needs no separate entries for that epoch or earlier ones.
 extension Cursor {
     /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
@@ -102,8 +104,8 @@ extension Cursor {
     /// completely read. Older clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
-    /// The same cursor without unnecessary entries. A partition needs no entry of its own if a summary entry already
-    /// marks it as completely read.
+    /// A copy of the cursor without redundant offsets. A partition's offset is redundant if `completeRuns` already says
+    /// that the whole partition has been read.
     package var reduced: Cursor {
         guard isRedundant else { return self }
         var reduced = self
@@ -120,7 +122,8 @@ extension Cursor {
     }
 
     /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition. Does nothing if
-    /// that message is still unread, or if a summary entry marks the partition as completely read.
+    /// that message is still unread. Also does nothing if the cursor has no offset for the partition, as with an old
+    /// partition that is marked as completely read.
     package mutating func rewind(_ partition: Partition, before offset: UInt64) {
         guard let seen = offsets[partition], offset <= seen else { return }
         offsets[partition] = offset > 1 ? offset - 1 : nil

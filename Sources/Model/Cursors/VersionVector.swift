@@ -6,7 +6,8 @@ package struct VersionVector: Equatable, Sendable {
     /// All writers whose records the vector tracks, sorted. A sorted array is used because each record needs several
     /// lookups, and a binary search is much faster than hashing.
     package private(set) var origins: [Origin] = []
-    /// For each writer in ``origins``, the last positions in its journals, indexed by ``Slot``.
+    /// For each writer in ``origins``, an array with one element per ``Slot``: the position of the writer's last record
+    /// in that slot.
     private var positions: [[UInt64]] = []
 
     package init() {}
@@ -16,7 +17,7 @@ package struct VersionVector: Equatable, Sendable {
         return isKnown ? positions[index][Int(slot.index)] : 0
     }
 
-    /// Raises the position of a journal. Does nothing if it is already higher.
+    /// Raises a journal's position to `position`. Never lowers the position.
     package mutating func advance(_ origin: Origin, _ slot: Slot, to position: UInt64) {
         guard position > 0 else { return }
         let (index, isKnown) = search(origin)
@@ -73,8 +74,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// Returns a hash of the positions in each ``Slot``, for comparing two vectors. Writers for which `includes`
-    /// returns false are left out.
+    /// Returns one hash for each ``Slot``, computed from the positions in that slot. The hashes are used to compare two
+    /// vectors. A writer counts only if `includes` returns true for it.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {
@@ -96,8 +97,9 @@ package struct VersionVector: Equatable, Sendable {
         }
     }
 
-    /// Splits the vector into parts of about `limit` encoded bytes. All positions of one writer stay in the same part.
-    /// The writers that belong to `node` come first, newest epoch first. An empty vector gives one empty part.
+    /// Splits the vector into parts of about `limit` encoded bytes. All positions of one origin (one run of a node)
+    /// stay in the same part. The origins of `node` come first, from newest to oldest. An empty vector gives one empty
+    /// part.
     package func parts(of limit: Int, startingWith node: NodeID) -> [VersionVector] {
         guard origins.count > limit / Self.maximumOriginBytes else { return [self] }
         let first = origins.filter { $0.node == node }.reversed() + origins.filter { $0.node != node }

@@ -7,7 +7,8 @@ package struct LivingPeers: Equatable, Sendable {
     package let unreachable: [NodeID]
     /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
-    /// Tracks the replication of the records that nodes wrote before they stopped or restarted.
+    /// Some records were written by processes that have since exited. This value says how far those records have been
+    /// replicated.
     package let ended: EndedRuns
 
     package init(runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], ended: EndedRuns = EndedRuns())
@@ -19,16 +20,16 @@ package struct LivingPeers: Equatable, Sendable {
     }
 }
 
-/// Tracks the replication of records that were written by processes that have since exited.
+/// Tracks whether the records from each node's earlier runs are fully replicated.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the latest epoch that has ended and is fully replicated. Every cluster member has all records
-    /// that the node wrote in that epoch or earlier. An epoch ends when the node's process exits.
+    /// For each node, the latest epoch that has ended and is fully replicated. (An epoch is one run of the node's
+    /// process.) Every member of the cluster has all the records that the node wrote up to the end of that epoch.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but ignores unreachable members. An epoch counts as replicated as soon as this node and all
-    /// reachable members have the same records from it.
+    /// Like ``complete``, but only the reachable members count. They and this node must have the same records for the
+    /// epoch.
     package var reachableComplete: [NodeID: Epoch]
-    /// An event loop must deliver all records up to this local sequence number before it relies on `complete` or
-    /// `reachableComplete`. Until then, it may be missing records from the epochs listed there.
+    /// An event loop must not rely on `complete` or `reachableComplete` until it has delivered all records up to this
+    /// local sequence number. Before that, the loop may still lack records from an epoch that counts as replicated.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {

@@ -27,7 +27,7 @@ package struct SessionName: Equatable, Sendable {
 
     package var text: String { Self.text(ofPrefix: prefix) + String(number, radix: 36) }
 
-    /// Returns the first part of a session id's text: `prefix` encoded as base64url, followed by a dot.
+    /// Returns the text that a session id starts with. This is `prefix` in base64url, followed by a dot.
     package static func text(ofPrefix prefix: UInt64) -> String {
         base64URLEncode(withUnsafeBytes(of: prefix.bigEndian) { Array($0.dropFirst()) }) + "."
     }

@@ -59,10 +59,10 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicConfirmations: UInt8 = 10
     /// The first version in which a node sends its client's rights when it opens a durable consumer on another node.
     package static let consumerRights: UInt8 = 10
-    /// The first version in which presence entries and requests include the topic's version, as known to the sender.
+    /// The first wire version in which presence entries and requests say which version of the topic the sender knows.
     package static let topicVersions: UInt8 = 11
-    /// The first version in which a recreated dead-letter topic can get its generation number from a spare range. See
-    /// ``DeadLetterGeneration``.
+    /// The first version that can give a recreated dead-letter topic a generation number of its own, different from
+    /// that of its source topic. See ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11
     /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12

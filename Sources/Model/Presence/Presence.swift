@@ -27,8 +27,8 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case typing = 1
         /// The connection answers requests in the topic. The entry's `state` is for routing, not for clients.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. The entry's `state` is for routing, not for
-        /// clients.
+        /// The connection is a member of one of the topic's queue groups. Nodes use the entry's `state` to route
+        /// messages. It is not meant for clients.
         case groupMember = 3
         /// The entry is not about a connection: it holds the number of subscribers that the topic has on one event
         /// loop. The `connection` field of its key identifies that event loop.
@@ -66,8 +66,8 @@ package struct PresenceEntry: Equatable, Sendable {
     /// The user's name; empty for an anonymous user.
     package var user: String
     package let since: WallTime
-    /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
-    /// member: its encoded address, plus any group options.
+    /// For a topic member, this is the JSON value that the client has set; empty for none. For a responder or a group
+    /// member, it is the encoded address of the connection, plus any group options.
     package var state: [UInt8]
     /// The topic's generation, which changes when the topic is deleted and recreated. Set for topic members, typing
     /// users and responders.
@@ -75,7 +75,7 @@ package struct PresenceEntry: Equatable, Sendable {
     /// It is nil if the topic does not exist yet, or if the entry comes from a node with an older build.
     package var generation: UInt32?
     /// The topic's version on the node that sent this entry. A receiving node hides the entry until its own copy of the
-    /// topic is at least as new. Set for topic members and typing users.
+    /// topic is at least as new. Only the entries of topic members and typing users have a version.
     package var topicVersion: TopicVersion?
 
     package init(user: String, since: WallTime, state: [UInt8] = [], generation: UInt32? = nil) {
@@ -126,8 +126,8 @@ package struct PresenceEvent: Equatable, Sendable {
     package let node: String
     /// The id of that node.
     package let nodeID: NodeID
-    /// The cluster-wide number of entries of this kind in the topic, after the change. For the kind
-    /// ``PresenceScope/Kind/subscribers``, it is the number of subscriptions instead.
+    /// How many entries of this kind the topic has after the change, on all nodes together. For
+    /// ``PresenceScope/Kind/subscribers``, this counts subscriptions instead of entries.
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
@@ -164,8 +164,8 @@ package struct PresenceList: Equatable, Sendable {
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The number of subscriptions to the topic, summed over the counts that the event loops have reported. Subscribers
-    /// are counted even if they are not in `members`.
+    /// The number of subscriptions to the topic, as reported by the event loops. This includes subscribers that are not
+    /// in `members`.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

@@ -5,7 +5,7 @@ package enum ReturnPolicy: Sendable {
     case never
     /// The message is returned only if it has not been sent yet.
     case unsent
-    /// The message is returned unless the destination node has acknowledged it. A returned message may still have
-    /// arrived, because the acknowledgement can be lost.
+    /// The message is returned if the destination node has not acknowledged it. The message may have arrived anyway,
+    /// because an acknowledgement can be lost.
     case unconfirmed
 }

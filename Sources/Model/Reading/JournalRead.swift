@@ -4,7 +4,8 @@ package struct JournalRead: Sendable {
     package let origin: Origin
     /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
-    /// For each ``Slot``, the position of the last record that the peer already has from this writer.
+    /// The records from `origin` that the peer already has. For each ``Slot``, this is the position of the last such
+    /// record.
     package let after: [UInt64]
     /// The approximate maximum size of the records in one answer, in bytes. The first record is returned even if it is
     /// larger.
@@ -52,8 +53,8 @@ package struct JournalChunk: Sendable {
     package var needsSnapshot: Bool
     /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool
-    /// Whether the read skipped obsolete records, such as old versions of a table row. The records that replace them
-    /// may be in a later chunk. In that case, the peer's data is incomplete until it has received the rest of the log.
+    /// Whether obsolete records were left out, such as old versions of a table row. The newer versions may come in a
+    /// later chunk. So the peer's data may be incomplete until the peer has received the rest of the log.
     package var omitsRecords: Bool
 
     package init(

@@ -6,7 +6,7 @@
 /// The number is the sum of the latest offsets of all partitions. For example, a topic has two partitions, at offsets 2
 /// and 4. A new message in the first partition gets offset 3, so its number is 3 + 4 = 7.
 package struct Bookmark: Equatable, Sendable {
-    /// Identifies who assigned the number: the node and its epoch at the time. Also includes the topic's generation.
+    /// The node that assigned the number, together with the node's epoch and the topic's generation at that time.
     package let issuer: Partition
     /// The reader has seen all messages up to this number.
     package var number: UInt64
@@ -17,7 +17,8 @@ package struct Bookmark: Equatable, Sendable {
     }
 }
 
-/// A read that returns messages in this node's order, with their numbers. See ``Bookmark``.
+/// A request to read messages together with their numbers. Each node numbers a topic's messages in the order in which
+/// it received them. See ``Bookmark``.
 package struct NumberedRead: Sendable {
     package let start: Start
     /// If true, the read returns the messages before the start position instead of those after it. The messages are in
@@ -33,14 +34,14 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message with this number, where the number was assigned before this node restarted.
+        /// After a message that this node numbered before it restarted.
         ///
-        /// - The first value is the number.
+        /// - The first value is the message's number.
         /// - The second value is the epoch that the node had when it assigned the number.
         /// - `current` is the node's id and its current epoch.
         /// - `restart` is the local sequence number of the last record before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
-        /// After a message that was just published.
+        /// The read starts after a message that was just published.
         case message(Receipt)
     }
 
@@ -52,7 +53,7 @@ package struct NumberedRead: Sendable {
 }
 
 extension Cursor {
-    /// The number of messages up to this cursor, computed as the sum of its offsets. Summary entries (see ``Cursor``)
-    /// are not counted.
+    /// The number of messages up to this cursor: the sum of its offsets. The cursor's summary entries (see ``Cursor``)
+    /// hold no real offsets, so the sum leaves them out.
     package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
 }

@@ -7,19 +7,19 @@ package struct TopicRead: Sendable {
     /// total payload size. The first message is always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. This matters if a message was published more than once. A queue group
-    /// always gets the copy with the earliest timestamp, so that all nodes choose the same copy.
+    /// Whether the reader is a queue group. If a message was published more than once, a queue group always gets the
+    /// copy with the earliest timestamp. This way, all nodes choose the same copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// Setting a partition also turns off duplicate filtering. Redelivery needs this. Suppose a consumer gets a message
-    /// on node A and then moves to node B. B must redeliver that exact copy, even if B normally hides it as a
-    /// duplicate.
+    /// If a partition is set, the result includes duplicates, because a redelivery may need one. A message that was
+    /// published twice can have a copy in two partitions, and each node normally shows only one copy. If a consumer
+    /// moves to another node, that node must redeliver the same copy that the consumer got before.
     package let partition: Partition?
-    /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
-    /// topic, including old ones, with the last offset that the reader's event loop has seen.
+    /// Set this property if you need each message's number within the topic (``TopicPage/numbers``). For every
+    /// partition of the topic, including old ones, give the last offset that the reader's event loop has seen.
     package var numberedHeads: Cursor?
     /// The user whose access to table rows is checked; nil to return all rows. Applies only to the read mode `history`.
     ///
@@ -33,8 +33,9 @@ package struct TopicRead: Sendable {
         /// Reads the messages that a reader at `cursor` has not seen yet, in the order in which this node received
         /// them.
         ///
-        /// `after` and `through` are local sequence numbers. The read skips all records up to `after`. It does not
-        /// start until this node's log contains all records up to `through`.
+        /// `after` and `through` are local sequence numbers:
+        /// - Records up to `after` are skipped.
+        /// - Reading starts only when this node's log contains all records up to `through`.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
         /// Reads messages in timestamp order, starting after `since`. If `since` is nil, reads the newest messages.
         ///
@@ -133,8 +134,8 @@ package struct TopicPage: Sendable {
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number (see ``Bookmark``) of the topic's newest message. For a read that starts at `.message(receipt)`, this
-    /// is the number of that published message instead.
+    /// The number of the topic's newest message (see ``Bookmark``). If the read starts at `.message(receipt)`, this is
+    /// instead the number of the message that the receipt identifies.
     ///
     /// It is nil if the read mode is not `numbered`, or if the start position is unknown.
     package var number: UInt64?

@@ -34,8 +34,8 @@ package struct MessageHeader: Equatable, Sendable {
     }
 }
 
-/// A message's optional fields: its content type, its headers, and a session that must not receive it. They are in a
-/// separate object so that plain JSON messages, which need none of them, stay small.
+/// The optional fields of a message: the content type, the headers, and the id of a session that must not receive the
+/// message. Plain JSON messages need none of these fields. A separate object keeps such messages small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
     /// The headers, in the order in which the publisher sent them. A name may occur more than once.

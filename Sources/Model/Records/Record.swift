@@ -60,7 +60,7 @@ package final class Record: Sendable {
         if case .departure = body { true } else { false }
     }
 
-    /// The partition of `message`, which is the message in this record.
+    /// Returns the partition that `message` belongs to. Pass this record's own message.
     package func partition(of message: Message) -> Partition {
         Partition(origin: origin, generation: message.generation)
     }
@@ -88,8 +88,8 @@ package final class Message: Sendable, Equatable {
     package let metadata: MessageMetadata?
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
-    /// For a message that deletes a table row, the row's last value, if known. The value is sent to peers but never
-    /// written to disk, where the deleted data would remain for a long time.
+    /// For a message that deletes a table row: the row's last value, if known. The value is sent to peers. It is never
+    /// written to the log, because deleted data would then stay on disk for a long time.
     package let formerPayload: [UInt8]?
 
     package init(
@@ -166,7 +166,8 @@ package enum TopicChange: Sendable, Equatable {
         owner: String, groups: [String], settings: TopicSettings)
     /// Changes the settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
     ///
-    /// A node can also write a copy of another node's change. The copy's revision is one lower than the original's.
+    /// A node may also write a copy of another node's change. The copy's revision is one lower, so that the copy never
+    /// overrides the original.
     ///
     /// `owner` matters when two users create the same topic concurrently. The change takes effect only if the topic
     /// ends up belonging to `owner`. Older nodes send nil, which matches any owner.

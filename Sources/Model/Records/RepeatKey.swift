@@ -49,8 +49,8 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         return hash.finalize()
     }
 
-    /// Whether two messages need the same content, as well as the same id, to count as duplicates. For messages that
-    /// the broker itself publishes, the id is enough: two nodes may produce different content for one scheduled
+    /// Whether two messages with the same id must also have the same content to be duplicates. This is false for
+    /// messages that the broker itself publishes, because two nodes may produce different content for one scheduled
     /// message.
     private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")

@@ -85,17 +85,17 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether to write a new record even for a duplicate, if the original was written by another node or before a
-    /// restart. The acknowledgement level `replicated` needs this, because a process can count replicas only for its
-    /// own records.
+    /// Whether the message needs a record that this process wrote. If so, a duplicate is written again when the
+    /// original came from another node or from before a restart. The acknowledgement level `replicated` needs this,
+    /// because a process can count replicas only for its own records.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
     /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
-    /// Other topics whose permissions decide who may read the message. A peer receives these topics' current settings
-    /// before it receives the message.
+    /// The permissions of these other topics decide who may read the message. A peer gets the current settings of these
+    /// topics before it gets the message.
     package var governingTopics: [TopicName] = []
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?

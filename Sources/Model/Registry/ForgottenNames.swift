@@ -23,15 +23,15 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 
 /// A metadata record for a purge: the operation that makes all nodes forget the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
-    /// Starts the purge. From now on, all nodes forget the names of deleted topics, including topics that are deleted
-    /// later.
+    /// From now on, all nodes forget the names of deleted topics. This also applies to topics that are deleted later.
     case begun
     /// Identifies a deleted topic by the fingerprint of its name, and gives its last deleted generation. Only snapshots
     /// contain this record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 
-/// The deleted topics whose names were purged. Each takes 16 bytes: a fingerprint and the last generation.
+/// The deleted topics whose names were purged. Each takes 16 bytes: a hash of the name (its fingerprint), and the
+/// generation that the topic had when it was last deleted.
 struct ForgottenNames: Equatable, Sendable {
     private struct Item: Equatable, Sendable {
         let high: UInt64
@@ -46,12 +46,11 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// The topic names that this node still knows, by fingerprint (hash). This lookup is needed because a peer that has
-    /// forgotten a name sends only its fingerprint.
+    /// Maps fingerprints (hashes) to the topic names that this node still knows. A peer that has forgotten a name sends
+    /// only the fingerprint, and this node looks up the name here.
     private var known: [TopicFingerprint: TopicName] = [:]
 
-    /// Returns the last deleted generation of the topic with this fingerprint, or 0 if the fingerprint is not in this
-    /// set.
+    /// Returns the generation that the topic had when it was last deleted, or 0 if the fingerprint is not in this set.
     func ended(_ fingerprint: TopicFingerprint) -> UInt32 {
         let bucket = Self.bucket(of: fingerprint)
         let index = position(of: fingerprint, in: bucket)
@@ -59,7 +58,7 @@ struct ForgottenNames: Equatable, Sendable {
         return buckets[bucket][index].ended
     }
 
-    /// The name with this fingerprint; nil if the registry does not have it.
+    /// Looks up a topic name by its fingerprint (a short hash); nil if the registry does not have the name.
     func name(_ fingerprint: TopicFingerprint) -> TopicName? { known[fingerprint] }
 
     /// Replaces a name by its fingerprint.

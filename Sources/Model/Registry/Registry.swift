@@ -4,7 +4,8 @@
 package struct Registry: Equatable, Sendable {
     /// The topics by name. Deleted topics are included too, unless their names have been purged.
     package private(set) var entries = TopicEntries()
-    /// The deleted topics whose names were replaced by fingerprints; nil if the registry has never been purged.
+    /// The fingerprints (hashes) of deleted topics whose names have been removed from `entries`; nil if no names were
+    /// ever removed.
     private var forgotten: ForgottenNames?
     /// The current cluster members, each with the name that it announced most recently.
     package private(set) var members: [NodeID: Member]
@@ -104,8 +105,8 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// The timestamp of the record that created a schedule; zero if the schedule was removed. The timestamp is later
-    /// than the creation time of every topic that existed on the same node at that point.
+    /// When a schedule was created; zero if the schedule was removed. If the creating node already knew a topic, this
+    /// time is later than that topic's creation time.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time
@@ -165,10 +166,10 @@ package struct Registry: Equatable, Sendable {
 
 // The methods that forget (purge) the names of deleted topics.
 extension Registry {
-    /// Whether a purge has been started. After that, the registry forgets the names of deleted topics.
+    /// Whether a purge has ever been started. If so, the registry forgets the names of deleted topics.
     package var isPurged: Bool { forgotten != nil }
 
-    /// The number of deleted topics whose names are forgotten.
+    /// The number of deleted topics whose names the registry no longer stores.
     package var forgottenCount: Int { forgotten?.count ?? 0 }
 
     /// The highest deleted generation of a topic; 0 if none was deleted.
@@ -209,8 +210,8 @@ extension Registry {
         return forgotten?.name(fingerprint)
     }
 
-    /// The purge records to include in a snapshot, so that the receiving node forgets the same topic names as this
-    /// node.
+    /// The records that tell another node which deleted topic names this node has forgotten. A snapshot includes them,
+    /// so that the other node forgets the same names.
     package var purges: [PurgeRecord] {
         guard let forgotten else { return [] }
         return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }
@@ -240,8 +241,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// For a new topic, the last offsets of any messages that reached this node before the topic's creation record did.
-    /// Usually empty.
+    /// Usually empty. A new topic's messages can reach this node before the record that creates the topic. In that
+    /// case, this cursor holds the last offsets of those messages.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -22,10 +22,11 @@ extension TopicEntry {
 }
 
 extension TopicEntry.Generation {
-    /// Writes the generation's number, a byte of flags, and then one part for each flag that is set:
+    /// Writes the generation's number and a byte of flags. The flags say which parts follow:
     /// - 1: the creation.
-    /// - 2: settings that have no `owner` field. The initial settings are written here, with the stamp of the creation.
-    /// - 4: the settings changes that have an `owner` field.
+    /// - 2: one set of settings without an `owner`. If the initial settings are known, they go here, with the same
+    ///   stamp as the creation.
+    /// - 4: a list of the settings changes that have an `owner`.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }
         if let creation, let initialSettings {
@@ -115,8 +116,10 @@ extension Stamp {
 }
 
 extension Registry {
-    /// Encodes all topics and members, sorted. Removed members, schedules and fingerprints of deleted topics are
-    /// included only if the format version supports them.
+    /// Encodes all topics and members, sorted.
+    ///
+    /// Older format versions lack some parts, so these parts are optional: removed members (`withDepartures`),
+    /// schedules (`withSchedules`), and the fingerprints of deleted topics (`withPurges`).
     package func encode(
         into writer: inout ByteWriter, withDepartures: Bool, withSchedules: Bool = false, withPurges: Bool = false
     ) {

@@ -25,11 +25,12 @@ package struct TopicEntry: Equatable, Sendable {
         /// The settings with which the topic was created; nil if the creation is unknown, or if a change has replaced
         /// these settings.
         var initialSettings: TopicSettings?
-        /// The winning settings change for each possible owner, newest first.
+        /// Changes to the topic's settings, newest first. Each change names the user who owned the topic when the
+        /// change was made. The list keeps one change for each such owner: the one that overrides the rest.
         ///
-        /// If users A and B create the topic concurrently, nodes can briefly disagree about who owns it. Only the
-        /// change made under the current owner takes effect. The others are kept in case a late creation record changes
-        /// the owner.
+        /// There can be several owners if two users create the topic at the same time, because the nodes then briefly
+        /// disagree. Only the change that names the current owner takes effect. The other changes are kept, because a
+        /// creation record that arrives late can still replace the owner.
         var changes: [Settings] = []
     }
 
@@ -42,8 +43,7 @@ package struct TopicEntry: Equatable, Sendable {
         package let groups: [String]
     }
 
-    /// A topic's settings, with their revision and stamp. These two values decide which of several concurrent changes
-    /// wins.
+    /// A topic's settings. If several nodes change them concurrently, `revision` and `stamp` decide which change wins.
     package struct Settings: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
@@ -97,8 +97,8 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The entry as a list of changes, for use in a snapshot. Another node can rebuild the entry from them. Creations
-    /// and settings changes keep their original stamps (time and origin). A deletion gets a placeholder stamp.
+    /// The entry as a list of changes, for use in a snapshot. Another node can rebuild the entry from this list. Each
+    /// change keeps its original stamp (time and origin), except for a deletion, which gets a placeholder.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -106,9 +106,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // The original settings are not kept after a change, so put the current settings in the creation
-                // record. Using the defaults would be unsafe: the receiving node would treat a private topic as public
-                // until the settings change arrives.
+                // The topic's original settings may be gone, so put its current settings in the creation record.
+                // Default settings would be unsafe: the receiving node would treat a private topic as public until the
+                // real settings arrive.
                 let settings = generation.settings
                 changes.append(
                     (
@@ -118,7 +118,8 @@ package struct TopicEntry: Equatable, Sendable {
                         creation.stamp
                     ))
             }
-            // The newest change comes first, so the receiving node never applies an older one.
+            // The changes are listed newest first, so that the receiving node never uses outdated settings, not even
+            // briefly.
             for settings in generation.changes {
                 changes.append(
                     (
@@ -147,7 +148,8 @@ package struct TopicEntry: Equatable, Sendable {
         }
     }
 
-    /// Whether any settings change in this entry has its `owner` field set. Older builds cannot read such an entry.
+    /// Whether this entry contains a change of settings whose `owner` is not nil. Older builds cannot read such an
+    /// entry.
     package var hasOwnersInChanges: Bool {
         guard case .general(_, _, let generations, _) = storage else { return false }
         return generations.contains { $0.hasOwnersInChanges }
@@ -222,10 +224,11 @@ extension TopicEntry.Generation {
             creator: creation.stamp.origin, settings: settings)
     }
 
-    /// The current settings; nil if the creation is unknown.
+    /// The current settings; nil if this node does not have the record that created the topic.
     fileprivate var settings: TopicSettings? { change?.value ?? initialSettings }
 
-    /// The change that set the current settings; nil if there is none, or if the creation is unknown.
+    /// The change that set the current settings. Nil if the settings were never changed, or if this node does not have
+    /// the record that created the topic.
     fileprivate var change: TopicEntry.Settings? {
         guard let creation else { return nil }
         return changes.first { $0.owner == nil || $0.owner == creation.owner }
@@ -240,7 +243,8 @@ extension TopicEntry.Generation {
         add(other.changes)
     }
 
-    /// Adds changes, and keeps the winning one for each owner.
+    /// Adds changes to the settings. Each change can name the user who owned the topic at the time. If several changes
+    /// name the same owner, only the one with the highest revision is kept.
     mutating func add(_ others: [TopicEntry.Settings]) {
         var owners: Set<String?> = []
         changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }
@@ -268,7 +272,7 @@ package struct Stamp: Hashable, Comparable, Sendable {
         self.origin = origin
     }
 
-    /// The stamp that a snapshot uses for all topic deletions, because their original stamps are not kept.
+    /// A placeholder stamp for topic deletions in a snapshot. The real stamp of a deletion is not kept.
     package static let snapshotDeletion = Stamp(
         time: .zero, origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)))
 

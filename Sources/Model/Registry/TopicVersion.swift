@@ -1,8 +1,9 @@
-/// Identifies the state of a topic on one node. It consists of the topic's generation, its creation record and its last
-/// settings change.
+/// Describes the state of a topic on one node: the topic's generation, the record that created it, and the last change
+/// to its settings.
 ///
-/// A node attaches this version to data that bypasses the replicated log, such as presence entries. The receiver can
-/// then detect that its own copy of the topic's permissions is out of date.
+/// Some data, such as presence entries, goes to other nodes without passing through the replicated log. The sender
+/// attaches a `TopicVersion` to such data. The receiver can then detect that its own copy of the topic's permissions is
+/// out of date.
 ///
 /// The type is a class, so that an optional version has the size of a pointer.
 package final class TopicVersion: Equatable, Sendable {
@@ -46,9 +47,9 @@ package final class TopicVersion: Equatable, Sendable {
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // The topic was created twice concurrently, and the sender knows only the losing creation. The sender's
-        // settings change may therefore never take effect here. Check only that this node has received that change or a
-        // newer one.
+        // Two nodes created the topic at the same time. The earlier creation won, but the sender knows only the later
+        // one. So the sender's change to the settings may never take effect here. Check only that this node has
+        // received that change or a newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }
@@ -62,7 +63,8 @@ extension TopicVersion {
     /// The maximum size of the encoding, in bytes.
     package static let maximumSize = 63
 
-    /// Writes the generation, the number of stamps, and then the creation and the change, if there are any.
+    /// Writes the generation, and then one byte that says which fields follow: 0 for none, 1 for `creation`, and 2 for
+    /// `creation` and `change`.
     package func encode(into writer: inout ByteWriter) {
         writer.u32(generation)
         guard let creation else { return writer.u8(0) }

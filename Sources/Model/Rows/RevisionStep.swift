@@ -1,20 +1,20 @@
 /// How much a write increases the revision number of a row or of a topic's settings.
 ///
-/// When writes conflict, the highest revision wins. A write that revokes access must win against concurrent writes that
-/// keep it. Revoking access therefore increases the revision by a large step, while an ordinary write adds 1. Older
-/// nodes also compare revisions, so they choose the same winner.
+/// When two writes conflict, the higher revision wins. If only one of them revokes access, that write must win. So it
+/// increases the revision by a large step, while an ordinary write adds 1. Older versions of Roost also compare
+/// revisions, so they choose the same winner.
 package enum RevisionStep: Sendable {
-    /// A write that removes no readers or rights.
+    /// An ordinary write, which does not revoke anyone's access.
     case write
-    /// A write that removes readers or rights, by a user who is neither the topic's owner nor an admin.
+    /// A write in which an ordinary user removes readers or rights. The user is neither the topic's owner nor an admin.
     case removalByUser
-    /// A write that removes readers or rights, by the topic's owner or an admin.
+    /// A write in which the topic's owner or an admin removes readers or rights.
     case removalByOwner
 
     private static let userStep: UInt64 = 1_000_000
     private static let ownerStep: UInt64 = 1_000_000_000_000
-    /// From this revision on, every step is 1. This keeps revisions from growing too large: records with a revision of
-    /// 2^62 or more cannot be decoded.
+    /// Once a revision reaches this limit, every write increases it by only 1. This keeps revisions below 2^62. A
+    /// record with a revision of 2^62 or more cannot be decoded.
     private static let limit: UInt64 = 4_000_000_000_000_000_000
 
     /// The revision that follows `known`.
@@ -24,8 +24,8 @@ package enum RevisionStep: Sendable {
         switch self {
         case .write: return known + 1
         // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`. Other users must not
-        // be able to overtake that jump. Their removals add `userStep` in the first half of each interval, and only 1
-        // in the second half. Crossing the second half takes about 500 billion writes.
+        // be able to reach that multiple with many removals. So once the revision is halfway there, their removals add
+        // only 1. The remaining half then takes about 500 billion writes.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

@@ -15,8 +15,8 @@ extension RowDraft {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // Refuse to overwrite a row that the publisher may not read. A publisher without the right to create rows gets
-        // the same error as for an unused key (`.create`), and so cannot tell that the row exists.
+        // Refuse to overwrite a row that the publisher may not read. If the publisher may not create rows either,
+        // answer as if the row did not exist (`.create`). That keeps the row's existence secret.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
         // The table's owner can delete any row, even without the right to read it. Otherwise, any user could block a
@@ -34,8 +34,9 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // Here, `isHidden` means that the table's owner is deleting a row that it cannot read. Count that as revoking
-        // access. The deletion then gets a much higher revision, so that a concurrent write cannot undo it.
+        // If `isHidden` is true here, the table's owner is deleting a row that the owner cannot read. Treat that like a
+        // write that removes readers from the row. Such a write gets a much higher revision, so that a concurrent write
+        // cannot undo it.
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
@@ -46,8 +47,8 @@ extension RowDraft {
         writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
     }
 
-    /// Whether `readers` is certain to let the table's owner read the row. Groups are ignored, because the owner's
-    /// groups are in the owner's token, which is not available here.
+    /// Whether the table's owner can definitely read a row that has these `readers`. The check ignores groups, because
+    /// only the owner's token lists them, and that token is not available here.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
         !owner.isEmpty && readers?.users.contains(owner) ?? true
     }

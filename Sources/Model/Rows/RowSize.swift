@@ -2,7 +2,7 @@ extension String {
     /// The approximate memory that a node needs to keep this name in a list, in bytes.
     var memorySize: Int { utf8.count + Self.nameOverhead }
 
-    /// The size of a string value plus the header of its heap allocation.
+    /// The bytes that a name needs in addition to its text: the `String` itself and the header of its heap allocation.
     private static let nameOverhead = 48
 }
 
@@ -10,7 +10,8 @@ extension [String] {
     /// The approximate memory that these names use, in bytes.
     var memorySize: Int { reduce(0) { $0 + $1.memorySize } }
 
-    /// The memory of the names that are not in `other`. Both lists must be sorted.
+    /// How many bytes of memory this list's names use, not counting names that are also in `other`. Both lists must be
+    /// sorted.
     fileprivate func sizeOfNames(notIn other: [String]) -> Int {
         var size = 0
         var index = 0
@@ -38,13 +39,14 @@ extension RowVersion {
 /// Computes how much a row counts toward a node's row limit. A row with a long key or many readers counts as several
 /// rows.
 package enum RowSize {
-    /// A row counts as one extra row for every 256 bytes used by its key and its readers' names.
+    /// The key and the readers' names add 1 to a row's weight for every 256 bytes that they use.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The next write to the row will copy `readers` into `former`. That memory is counted in advance. As a result,
-    /// deleting the row, removing readers or changing the value never increases the weight.
+    /// The next write to the row will copy the current readers to the list of former readers. The weight already
+    /// includes the memory for that copy. So deleting the row, removing readers or changing the value never increases
+    /// the weight.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

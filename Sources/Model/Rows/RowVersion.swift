@@ -4,8 +4,8 @@ package struct RowVersion: Equatable, Sendable {
     /// The row's revision number, starting at 1. Each write adds 1 to the highest revision that the publishing node
     /// knows. A write that revokes access adds more: see ``RevisionStep``.
     ///
-    /// Revision 0 marks a duplicate of a write that was first made on another node or before a restart. The low number
-    /// keeps the duplicate from replacing the original.
+    /// A publisher may repeat a write on another node, or after the node has restarted. Such a duplicate gets revision
+    /// 0, so that it cannot replace the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -22,8 +22,8 @@ package struct RowVersion: Equatable, Sendable {
 /// Orders the versions of a row. The version with the highest rank is the current one.
 ///
 /// The higher revision wins. Every write increases the revision, so a new version always beats the version that it was
-/// based on, even if the clocks are wrong. For equal revisions, the later (time, origin) wins. The order of arrival
-/// does not matter, so all nodes agree.
+/// based on, even if the clocks are wrong. If the revisions are equal, the later time wins. If the times are equal too,
+/// the origin decides. The order of arrival does not matter, so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -62,7 +62,7 @@ package struct RowHead: Equatable, Sendable {
     }
 }
 
-/// A version of a row with its value.
+/// An earlier version of a row, including its value.
 package struct FormerRow: Sendable {
     package let rank: RowRank
     package let payload: [UInt8]
@@ -88,19 +88,20 @@ package struct RowDraft: Sendable {
     package enum Readers: Sendable {
         /// Keeps the row's current readers. A new row can be read by everybody who may read the table.
         case kept
-        /// Set these readers; nil for everybody who may read the table.
+        /// Replaces the row's readers. With nil, everybody who may read the table can read the row.
         case changed(RowReaders?)
     }
 
     package let readers: Readers
     /// The publisher's rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, used to check that they can read the row that they want to change. Nil skips the check, as for
+    /// The publisher, who must be allowed to read the row in order to change it. Nil skips this check, for example for
     /// admins.
     package let writer: Principal?
     /// The name of the table's owner; empty if the table has none.
     package let owner: String
-    /// For a deletion: the row's current value. Subscribers receive it with the deletion.
+    /// If this change deletes the row: the value that the row had before. Subscribers receive this value with the
+    /// deletion.
     package var former: FormerRow?
 
     package init(
@@ -116,7 +117,8 @@ package struct RowDraft: Sendable {
 }
 
 extension RowEvent {
-    /// What a write does to a row whose newest version is `known`.
+    /// Classifies a write as a creation, an update or a deletion. `known` is the row's newest version before the write.
+    /// `isEnd` says whether the write deletes the row.
     package init(after known: RowHead?, isEnd: Bool) {
         self = isEnd ? .delete : known?.isDeleted ?? true ? .create : .update
     }

@@ -13,7 +13,7 @@ package struct Schedule: Equatable, Sendable {
     /// When the schedule runs.
     package enum Timing: Equatable, Sendable {
         case cron(CronExpression)
-        /// At this interval, counted from the creation.
+        /// The schedule runs at this interval, counted from the time when it was created.
         case interval(Duration)
     }
 
@@ -138,14 +138,14 @@ package struct ScheduleEntry: Equatable, Sendable {
         return isNews
     }
 
-    /// The change from which a node can rebuild this entry: the schedule's creation or its removal.
+    /// Returns this entry as one change for a snapshot: either the schedule's creation or its removal.
     package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
 
     /// The changes from which a node can rebuild this entry, including its ``user``.
     ///
-    /// A removal record has no field for the user. To store the user in a format that older builds can read, the
-    /// removal is followed by a dummy creation record. The dummy schedule never runs, because a removal overrides every
-    /// creation.
+    /// A removed schedule needs two changes, because a removal has no field for the user. The second change creates a
+    /// dummy schedule that holds the user. Older builds can read this format too. The dummy schedule never runs,
+    /// because a removal overrides every creation.
     func checkpointChanges(id: String) -> [ScheduleChange] {
         guard schedule == nil, let user else { return [snapshotChange(id: id)] }
         let placeholder = Schedule(

@@ -12,8 +12,8 @@ struct ScheduleUsage: Equatable, Sendable {
         /// How many schedules were removed in each hour. The dictionary grows by at most one entry per hour.
         private var removals: [Int64: Int] = [:]
 
-        /// The number of existing schedules plus the number of schedules removed after `time`. `time` is rounded up to
-        /// the start of the next hour.
+        /// Counts the schedules that exist now, plus those that were removed after `time`. Removals are recorded by the
+        /// hour, so the count starts with the hour that follows `time`.
         func ids(since time: WallTime) -> Int {
             let oldest = Self.hour(of: time)
             var total = live
@@ -32,8 +32,8 @@ struct ScheduleUsage: Equatable, Sendable {
         private static func hour(of time: WallTime) -> Int64 { time.milliseconds / 3_600_000 }
     }
 
-    /// Always true, so that the counts are ignored when two schedule registries are compared. The counts can differ
-    /// between nodes, because a node does not always know who created a removed schedule.
+    /// Always true, so that comparing two schedule registries ignores their usage counts. Two nodes can have the same
+    /// schedules but different counts, because a node does not always know who created a removed schedule.
     static func == (left: ScheduleUsage, right: ScheduleUsage) -> Bool { true }
 
     func counts(of user: String) -> Counts { users[user] ?? Counts() }

@@ -5,9 +5,9 @@
 /// a jump only after the jump has lasted for some time. Until then, the calendar advances with a monotonic clock.
 package struct Calendar: Sendable {
     /// If the system's clock differs from the calendar by at most this much (1 s), the calendar follows it immediately.
-    /// For comparison, NTP makes a clock jump once it is wrong by more than 128 ms (RFC 5905 §11.2).
+    /// NTP can make a clock jump by as little as 128 ms (RFC 5905 §11.2).
     package static let tolerance: Duration = .seconds(1)
-    /// How long a jump must last before it is accepted: 10 minutes.
+    /// After the system's clock jumps, the calendar waits this long before it accepts the new time: 10 minutes.
     package static let adoptionDelay: Duration = .seconds(600)
 
     private let adoptionDelay: Duration
@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of the calendar. The value is 0 except while the calendar is
-    /// waiting to accept a jump of the system's clock.
+    /// How many milliseconds the system's clock is ahead of this calendar. Normally 0. After the system's clock jumps,
+    /// the two differ until the calendar adopts the new time.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

@@ -1,4 +1,4 @@
-// The names are those of the IntegerUtilities module in swift-numerics.
+// These methods have the same names as in the IntegerUtilities module of swift-numerics.
 
 extension FixedWidthInteger {
     /// The sum, clamped to the range of the type.

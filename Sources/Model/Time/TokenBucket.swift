@@ -35,7 +35,7 @@ package struct TokenBucket: Sendable {
         return level >= 0
     }
 
-    /// When the debt will be paid off; in the past if there is none.
+    /// When the bucket's level will be back at zero. In the past if the level is not negative.
     package var debtEnds: MonotonicTime {
         counted + .nanoseconds(level >= 0 ? 0 : (-level + perSecond - 1) / perSecond)
     }

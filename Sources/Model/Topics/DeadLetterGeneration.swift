@@ -1,24 +1,25 @@
-/// Chooses the generation number of a dead-letter topic. A generation number tells a re-created topic from deleted
-/// topics of the same name.
+/// Chooses the generation number of a dead-letter topic. If a topic is deleted and created again, this number
+/// distinguishes the new topic from the old one.
 ///
-/// The number is derived from the generation of the source topic, where the dead letters come from. Normally the two
-/// are equal, for example both 3. If an admin deletes only the dead-letter topic, its replacement needs a new number.
-/// It cannot take 4, which is reserved for the day the source is re-created. Instead, it takes a number from a block of
-/// spare numbers that belongs to source generation 3.
+/// The *source* is the topic that the dead letters come from. Normally the dead-letter topic has the same generation as
+/// its source, for example 3. Suppose that an admin deletes only the dead-letter topic. Its replacement needs a new
+/// number, but 4 is reserved for the next generation of the source. So each generation of the source has a block of
+/// spare numbers, and the replacement takes one of those.
 ///
-/// With this scheme, dead letters from different source generations never share a number, even if the nodes cannot
+/// As a result, dead letters from different generations of the source never share a number, even if the nodes cannot
 /// reach each other.
 package enum DeadLetterGeneration {
     private static let spares: Range<UInt32> = (1 << 30)..<(1 << 31)
     private static let blockSize: UInt32 = 1_024
 
-    /// The generation of a new dead-letter topic.
+    /// Returns the generation for a new dead-letter topic.
     ///
     /// - Parameters:
     ///   - source: the generation of the source topic.
-    ///   - lowest: the lowest generation of the dead-letter topic that is not deleted.
-    ///   - startsSpares: whether the topic may switch to the spare numbers. Pass false while a node with an older build
-    ///     is alive, because that node would later choose numbers from the wrong block.
+    ///   - lowest: the lowest generation that the dead-letter topic can have. All lower ones are deleted.
+    ///   - startsSpares: whether the dead-letter topic may start to use spare numbers (see ``DeadLetterGeneration``).
+    ///     Pass false while a node with an older build is alive. Such a node would later choose spare numbers that
+    ///     belong to another generation of the source topic.
     package static func next(forSource source: UInt32, lowest: UInt32, startsSpares: Bool) -> UInt32 {
         if lowest < spares.lowerBound, source < spares.lowerBound, lowest <= source || !startsSpares {
             return max(lowest, source)
@@ -27,8 +28,8 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Returns the newest generation of the source topic that can have sent messages to a dead-letter topic with the
-    /// given `generation`.
+    /// Takes the generation of a dead-letter topic, and returns the matching generation of its source topic. The dead
+    /// letters cannot come from a newer generation of the source.
     static func source(of generation: UInt32) -> UInt32 {
         spares.contains(generation) ? (generation - spares.lowerBound) / blockSize : generation
     }

@@ -85,8 +85,8 @@ package struct FilterTree<Value> {
 
         var allFilters: [TopicFilter] { filters.keys + children.values.flatMap(\.allFilters) }
 
-        /// Returns the filter's level at `depth`, which selects the child node. Returns nil if the filter belongs in
-        /// the node at this depth.
+        /// Returns the filter's level at `depth`. This level says in which child node the search continues. Returns nil
+        /// if the filter has no more levels, or only `#`. Such a filter is stored in the current node.
         private static func next(of filter: TopicFilter, at depth: Int) -> TopicLevel? {
             guard depth < filter.levels.count, filter.levels[depth] != .rest else { return nil }
             return filter.levels[depth]

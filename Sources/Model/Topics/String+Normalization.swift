@@ -24,15 +24,15 @@ extension String {
     /// binary search needs.
     ///
     /// `<` has a flaw: it skips normalization if one text is a byte prefix of the other. That can give the wrong answer
-    /// when combining marks follow the prefix, because normalization may reorder them. As a result, `<` can report a <
-    /// b, b < c and c < a.
+    /// when combining marks follow the prefix, because normalization may reorder them. With `<`, three texts can
+    /// therefore form a cycle, in which each sorts before the next.
     package func precedes(_ other: String) -> Bool {
         let (count, otherCount) = (utf8.count, other.utf8.count)
         guard count != otherCount else { return self < other }
         let longer = count > otherCount ? utf8 : other.utf8
         let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // `<` is safe if the extra part of the longer text does not start with a combining mark. A byte below 0xCC
-        // cannot start one, because the lowest mark is U+0300.
+        // `<` can only be wrong if the extra part of the longer text starts with a combining mark. The lowest mark is
+        // U+0300, so the first byte of any mark is at least 0xCC.
         guard next >= 0xCC else { return self < other }
         // Append a NUL to both texts, so that neither is a prefix of the other.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")

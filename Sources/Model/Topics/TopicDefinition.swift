@@ -18,8 +18,8 @@ package final class TopicDefinition: Equatable, Sendable {
     package let name: TopicName
     package let kind: Kind
     package let durability: Durability
-    /// Tells this topic from deleted topics of the same name. The first topic with a name has generation 1. If it is
-    /// deleted and created again, the new topic has generation 2.
+    /// Distinguishes this topic from deleted topics of the same name. The first topic with a name has generation 1. If
+    /// it is deleted and created again, the new topic has generation 2.
     package let generation: UInt32
     private let permission: PermissionMask
     /// nil if the retention is unlimited.

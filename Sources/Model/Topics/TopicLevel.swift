@@ -1,8 +1,11 @@
 /// One level of a topic name or filter, reduced to a number that is cheap to compare.
 ///
-/// Swift normalizes strings to compare them, which takes up to 60 µs for a level full of combining marks. So a level is
-/// hashed once, and then only the hashes are compared. Different Unicode spellings of a text have the same hash. The
-/// hash has 64 bits, and each process seeds it with a random key. So a client cannot find two levels that collide.
+/// Swift normalizes strings to compare them, which takes up to 60 µs for a level full of combining marks. To avoid
+/// this, each level is hashed once, and only the hashes are compared. Different Unicode spellings of a text have the
+/// same hash.
+///
+/// A client cannot find two different levels with the same hash, because the hash has 64 bits and each process seeds it
+/// with a random key.
 struct TopicLevel: Hashable, Sendable {
     /// The wildcard `+`.
     static let one = TopicLevel(value: 0)

@@ -71,8 +71,8 @@ extension TopicName {
         }
     }
 
-    /// Decodes the two hexadecimal digits after a percent sign. Returns nil if ``init(escaping:)`` would never write
-    /// these digits.
+    /// Decodes the two hexadecimal digits after a percent sign. Accepts only the escape sequences that
+    /// ``init(escaping:)`` produces, and returns nil for any other.
     private static func escapedByte(startOf text: ArraySlice<UInt8>) -> UInt8? {
         guard text.count >= 2, let high = hexadecimalDigits.firstIndex(of: text[text.startIndex]),
             let low = hexadecimalDigits.firstIndex(of: text[text.startIndex + 1])
@@ -81,7 +81,8 @@ extension TopicName {
         return mayBeEscaped(byte) ? byte : nil
     }
 
-    /// Appends an escaped level. Stops early when `escaped` is too long for a topic name.
+    /// Escapes one level of a name, and appends the result to `escaped`. Stops early once that array is longer than a
+    /// topic name may be.
     private static func escape(level: ArraySlice<UInt8>, into escaped: inout [UInt8]) {
         let escapesNonASCII = level.contains { $0 >= 0x80 } && !String(decoding: level, as: UTF8.self).isComposed
         var isEscaped = false

@@ -69,7 +69,8 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     package var description: String { text }
 
-    /// A precomputed hash for a ``HashIndex``. Equal names have equal hashes, but only within one process.
+    /// A precomputed hash for a ``HashIndex``. Within one process, equal names have equal hashes. Another process may
+    /// compute a different hash.
     package var shortHash: UInt32 { normalForm.hash }
 
     package static func == (left: TopicName, right: TopicName) -> Bool {
@@ -175,8 +176,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     /// Returns a simpler filter that matches at least the same names, by replacing the last levels with `#`. For
     /// example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// The first `count` levels are never replaced, nor are the levels before the first wildcard. If fewer than two
-    /// levels are left to replace, the filter is returned unchanged.
+    /// Keeps the first `count` levels, and all levels before the first wildcard. If `#` would replace fewer than two
+    /// levels, returns the filter unchanged.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)
@@ -193,8 +194,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
-        // Comparing a filter that is not normalized as text is slow, because Swift normalizes it on every call. Compare
-        // the hashes of the levels instead.
+        // If the filter's text is not in Unicode normal form, Swift would normalize it for every comparison, which is
+        // slow. So compare the hashes of the levels instead.
         if !normalForm.isComposed { return covers(name.hashedLevels, isSystem: name.isSystem) }
         let areComposed = name.normalForm.isComposed
         var (filter, name) = (text, name.text)
@@ -222,8 +223,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     private typealias Bytes = UnsafeBufferPointer<UInt8>
 
-    /// Whether a valid filter matches a name. It works on bytes for speed: slicing strings takes 200 ns per level, and
-    /// one message may be checked against many filters.
+    /// Whether a valid filter matches a name. The function compares bytes, because slicing strings is too slow: 200 ns
+    /// per level, and one message may be checked against many filters.
     private static func matches(_ filter: Bytes, _ name: Bytes, areComposed: Bool) -> Bool {
         func level(of text: Bytes, from start: Int) -> Bytes {
             var end = start

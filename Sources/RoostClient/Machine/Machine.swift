@@ -12,8 +12,9 @@ package struct Machine {
         case setNodes([NodeURL])
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
-        /// Enqueues an ack for a message, or a reply to a request. It is sent only on `connection`, where the message
-        /// or request arrived, because the id is not valid on any other connection.
+        /// Enqueues an ack for a message, or a reply to a request. `connection` is the connection on which that message
+        /// or request arrived. Its id is valid only there, so the client never sends the ack or reply on another
+        /// connection.
         case ackOrReply(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, SubscriberID, topic: String, SubscriptionOptions)
         case unsubscribe(SubscriberID)
@@ -24,8 +25,8 @@ package struct Machine {
         case setPresence(CallID, topic: String, JSONValue)
         /// Drops a call whose task was cancelled.
         case cancel(CallID)
-        /// Sends a new token to the node. If the client was disconnected because its previous token was refused, it
-        /// reconnects.
+        /// Sends a new token to the node. Also reconnects, if the client is disconnected because the node refused the
+        /// previous token.
         case authenticate(String?)
         /// Whether the client has a token provider.
         case canRenewToken(Bool)
@@ -94,7 +95,7 @@ package struct Machine {
     private static let discoveryInterval = Duration.seconds(30)
     /// How often the client checks for timeouts, and retries subscriptions that failed to resume.
     private static let timeoutCheckInterval = Duration.milliseconds(500)
-    /// The cap on the failure count, which keeps the exponential backoff from overflowing.
+    /// The client stops counting failures at this number, so that the exponential backoff cannot overflow.
     private static let maxFailures = 16
 
     private var context: MachineContext
@@ -422,8 +423,10 @@ package struct Machine {
     /// Handles a token that was refused or could not be fetched. A client with a fixed token waits for the application
     /// to set a new one. A client with a token provider reconnects and fetches another.
     ///
-    /// Pending calls normally fail. They keep waiting if the provider fails (`code` is 1006) during a reconnect,
-    /// because that counts as a temporary outage.
+    /// Pending calls fail, with one exception. If the provider fails while the client is reconnecting, the calls keep
+    /// waiting, as in any temporary outage.
+    ///
+    /// - Parameter code: 1006 if the provider failed.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { context.reportError(error) } else { failAllPending(error) }

@@ -1,6 +1,7 @@
 import JSON
 
-/// The state that all parts of the state machine share: the time, the requests to the node, and the effects.
+/// The state that all parts of the state machine share: the time, the requests to the node, and the actions (*effects*)
+/// that the machine's caller must perform.
 struct MachineContext {
     /// How many ids of previous sessions the client remembers. After a reconnect, a topic's member list may still show
     /// the client's old session. The ids let the client recognize and hide that entry.

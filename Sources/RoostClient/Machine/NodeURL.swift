@@ -101,12 +101,12 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let scope = Scope(url.host)
             return scope == .anywhere || scope == Scope(host) ? url : nil
         }
-        // A private address that belongs to no node is probably a load balancer. If the client is connected to one,
-        // return no URLs, so that it keeps using the load balancer.
+        // If the client is connected to a private address that belongs to no node, that address is probably a load
+        // balancer. Return no URLs, so that the client keeps using the load balancer.
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 
-    /// The networks from which a host can be reached.
+    /// From where a host can be reached: its own machine, its private network, or anywhere.
     private enum Scope {
         case machine
         /// Private addresses (RFC 1918, RFC 3927 and RFC 4193).

@@ -43,8 +43,8 @@ struct Request {
 ///    failing.
 /// 3. After `maxAttempts` failed attempts, the client gives up on the request.
 ///
-/// A close code that blames the client speeds this up. Each request in flight goes straight to step 2, or to step 3 if
-/// it was already being sent alone.
+/// The search is faster if the node's close code says that the client sent something invalid (`clientErrorCodes`). Each
+/// request in flight then goes straight to step 2, or to step 3 if it was already being sent alone.
 struct Outbox {
     /// The maximum number of requests in flight. Nodes refuse more than 10,000.
     static let maxInFlight = 1_000
@@ -112,7 +112,10 @@ struct Outbox {
     }
 
     /// Handles a disconnect. Moves the in-flight requests that can be resent to the front of the queue, in order.
-    /// Removes and returns the requests that must fail. An expected disconnect does not count as a failed attempt.
+    /// Removes and returns the requests that must fail.
+    ///
+    /// A request fails after too many interrupted attempts to send it. An expected disconnect does not count towards
+    /// this limit.
     mutating func requeueInFlight(code: Int, isExpected: Bool) -> [Request] {
         var interrupted = inFlight.values.sorted { $0.number < $1.number }
         let isAlone = interrupted.count == 1

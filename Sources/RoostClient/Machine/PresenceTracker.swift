@@ -16,7 +16,7 @@ struct PresenceTracker {
     var isCountOnly: Bool { count > members.count }
 
     /// Replaces the member list with the list from the node, and returns the changes. For a topic with many members,
-    /// the node sends only the member count.
+    /// `list` is empty and the node sends only `count`.
     mutating func replace(_ list: [Member], count: Int, previousSessions: Set<String>) -> Presence {
         let current = list.filter { !previousSessions.contains($0.connection) }
         let before = members

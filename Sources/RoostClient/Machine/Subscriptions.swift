@@ -32,11 +32,13 @@ struct Subscriptions {
     /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
     /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
-    /// Subscriptions that are waiting to be resumed. Those that can match the same topic resume one at a time, because
-    /// each request moves the topic's read position and the node may process requests in any order.
+    /// Subscriptions that are waiting to be resumed. If two subscriptions can match the same topic, they are resumed
+    /// one after the other. The reason is that each request moves the topic's read position, and the node may process
+    /// requests in any order.
     private var queuedResumes: [String] = []
-    /// Subscriptions whose read position on the node may have been moved by another subscriber, one that started from
-    /// its own cursor. Their messages are ignored until the client has resubscribed from the correct position.
+    /// The subscriptions that the node may now be serving from the wrong position. This can happen when a new
+    /// subscriber starts from its own cursor. The client ignores the messages of these subscriptions until it has
+    /// subscribed again from the correct position.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -59,7 +61,7 @@ struct Subscriptions {
         return nil
     }
 
-    /// Removes a subscriber. The error is `nil` if the application unsubscribed.
+    /// Removes a subscriber. `error` is the reason, or `nil` if the application unsubscribed.
     mutating func remove(_ id: SubscriberID, _ error: RoostError?, _ context: inout MachineContext) {
         guard let subscriber = subscribers.removeValue(forKey: id) else { return }
         paused.removeAll { $0 == id }
@@ -112,8 +114,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // Take the subscribers that already have a cursor out of the queue. They need no request of their own, because
-        // resuming the shared subscription covers them.
+        // Subscribers to the same topic share one subscription, which is resumed below. A subscriber that already has a
+        // cursor needs no other request, so remove it from the queue, unless it is paused.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {
@@ -291,8 +293,8 @@ struct Subscriptions {
         for id in subscriptions[topic]?.subscribers ?? [] { remove(id, error, &context) }
     }
 
-    /// Sends the queued subscribe requests, resumptions first. A request stays queued while another one that may affect
-    /// the same topics is in flight.
+    /// Sends the queued subscribe requests, starting with those that resume a subscription. A request stays in the
+    /// queue while another request for overlapping topics is in flight.
     private mutating func sendQueuedSubscribes(_ context: inout MachineContext) {
         guard context.isConnected else { return }
         for topic in queuedResumes where queuedResumes.contains(topic) { resume(topic, &context) }
@@ -315,9 +317,9 @@ struct Subscriptions {
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // All subscribers of a topic share one read position. Subscribing without `since` would move it to the end
-            // and skip messages that the others still need. So ask for the topic's newest offsets instead, and start
-            // this subscriber from there.
+            // All subscribers of a topic share one read position. Subscribing without `since` would move that position
+            // to the end, and the other subscribers would miss messages. So ask for the topic's newest offsets instead,
+            // and start this subscriber there.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {
@@ -326,10 +328,11 @@ struct Subscriptions {
         }
     }
 
-    /// Resubscribes to everything that may match the same topics as `topic`, after a subscriber has left.
+    /// Called after a subscriber has left `topic`. Sends every subscription that overlaps with `topic` to the node
+    /// again.
     ///
-    /// That subscriber may have moved the read position that these subscriptions share on the node. Resubscribing sets
-    /// it to the earliest cursor of the remaining subscribers.
+    /// On the node, overlapping subscriptions share one read position, and the subscriber that left may have moved it.
+    /// Subscribing again resets the position to the earliest cursor of the remaining subscribers.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -338,8 +341,8 @@ struct Subscriptions {
         }
     }
 
-    /// Subscribes again. It starts from the earliest cursor among the subscribers that share these messages, so that
-    /// none of them misses any.
+    /// Subscribes to a topic again. Several subscribers in this client may need the topic's messages. The subscription
+    /// starts from the earliest of their cursors, so that no subscriber misses a message.
     private mutating func resume(_ topic: String, _ context: inout MachineContext) {
         subscriptions[topic]?.isRetryPending = false
         queuedResumes.removeAll { $0 == topic }
@@ -447,9 +450,9 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The response has one cursor for all subscribers, and this subscriber may be at a different position.
-                // So take only the entries that mark a partition as fully read (`Offsets.complete`). Those hold for
-                // every subscriber.
+                // The response has one cursor for all subscribers, but this subscriber may have read more or less than
+                // the others. So use only the entries that mark a partition as fully read (`Offsets.complete`). These
+                // entries are true for every subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }
@@ -546,8 +549,8 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the subscriptions that may match any of the same topics as `topic`, including its own. `topic` may be a
-    /// wildcard.
+    /// Returns the subscriptions that may overlap with `topic`, including the subscription to `topic` itself. Two
+    /// subscriptions overlap if some topic name matches both. `topic` may be a wildcard.
     private func overlapping(_ topic: String) -> [String] {
         let candidates: [String]
         let isWildcardTopic = isWildcard(topic)
@@ -590,9 +593,9 @@ struct Subscriptions {
         }
     }
 
-    /// Handles `CURSOR_TOO_OLD`. The error message lists old partitions that the node no longer knows. This method
-    /// removes each of them from the subscribers' cursors and reports a gap for it. Returns whether any partition was
-    /// removed.
+    /// Handles `CURSOR_TOO_OLD`. A cursor holds one offset per partition, and the error message names the partitions
+    /// that the node has forgotten. This method removes those partitions from the subscribers' cursors, and reports a
+    /// gap for each. Returns whether it removed any.
     private mutating func dropExpiredOffsets(_ topic: String, _ error: RoostError, _ context: inout MachineContext)
         -> Bool
     {

@@ -11,7 +11,7 @@ package let connectTimeout = TimeAmount.seconds(10)
 public enum TrustedAuthorities: Sendable, Equatable {
     /// The authorities that the system trusts.
     case system
-    /// The certificates in a PEM file. The file may contain a node's own certificate instead of an authority's.
+    /// The certificates in a PEM file. To trust a node directly, put the node's own certificate in the file.
     case file(String)
 }
 
@@ -36,7 +36,8 @@ package func dial<Value: Sendable>(
             }
             .connect(host: host, port: Int(port))
             .flatMap { channel in
-                // Runs on the channel's event loop, so that no data can arrive before `wrap` has finished.
+                // This closure runs on the channel's event loop. So the loop cannot deliver data before `wrap` has set
+                // up the channel.
                 let secured =
                     if tlsContext == nil { channel.eventLoop.makeSucceededVoidFuture() } else { handshake(on: channel) }
                 return secured.flatMapThrowing { try wrap(channel) }.flatMapErrorThrowing { error in
@@ -58,8 +59,8 @@ private func handshake(on channel: any Channel) -> EventLoopFuture<Void> {
     return observer.end.futureResult
 }
 
-/// Waits for the TLS handshake to finish. The client must not write before then. If it did and the handshake failed,
-/// the write would report an error that hides the real cause.
+/// Waits for the TLS handshake to finish. The client must not write earlier: if the handshake failed, the write would
+/// fail too, and its error would hide the real cause.
 private final class HandshakeObserver: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
 

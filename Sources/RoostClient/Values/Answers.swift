@@ -24,7 +24,7 @@ public enum Acknowledgement: String, Sendable, CaseIterable {
     case accepted
     /// The message is on the disk of a node.
     case stored
-    /// A majority of the nodes that replicate the message have it on disk.
+    /// The message is on disk on a majority of the nodes that replicate it.
     case replicated
 }
 

@@ -19,7 +19,8 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
         }
     }
 
-    /// Creates a cursor for `topic`. If `topic` is a wildcard, the cursor holds the offsets of all topics in `cursors`.
+    /// Creates a cursor from the offsets of `topic` in `cursors`. If `topic` is a wildcard, the cursor includes every
+    /// topic in `cursors`.
     init(_ cursors: [String: Offsets], of topic: String) {
         self.init(
             JSONValue { writer in
@@ -64,8 +65,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. A node starts a new partition after each restart, and the
-    /// mark also applies to all of that node's earlier partitions in the topic.
+    /// A special offset that means "this partition has been read completely". The same is then true of all older
+    /// partitions that the same node wrote in the topic. (A node starts a new partition after each restart.)
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -76,8 +77,9 @@ extension Offsets {
 
     /// Raises each partition's offset to its value in `cursor`. Never lowers an offset.
     ///
-    /// When a partition is marked as complete, the entries for the node's older partitions are removed. The cursor
-    /// therefore stays small, even if nodes restart often.
+    /// `cursor` can mark a partition as fully read. The mark also covers the older partitions that the same node wrote,
+    /// so this method removes their entries. This keeps the cursor small, although every restart of a node adds a
+    /// partition.
     mutating func advance(to cursor: Offsets) {
         for (partition, offset) in cursor where offset > self.offset(of: partition) {
             if offset == Self.complete { self = filter { !Self.isCoveredBy($0.key, partition) } }
@@ -85,10 +87,11 @@ extension Offsets {
         }
     }
 
-    /// Whether a "fully read" mark on the partition `last` also applies to `partition`.
-    ///
-    /// It does if the same node wrote both, and `partition` is not newer than `last`. The topic must not have been
-    /// deleted and created again in between.
+    /// Given that the partition `last` is fully read, returns whether `partition` counts as fully read too. All of
+    /// these must be true:
+    /// - The same node wrote both partitions.
+    /// - `partition` is not newer than `last`.
+    /// - The topic was not deleted and created again between the two.
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),

@@ -13,8 +13,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
 
         public var description: String { rawValue }
 
-        /// The connection closed before the response arrived. The client does not retry the call, because it must be
-        /// sent at most once or has been retried too often.
+        /// The connection closed before the response arrived, and the client will not retry the call. Either the call
+        /// is not safe to send twice, or the client has already retried it too often.
         public static let disconnected: Code = "DISCONNECTED"
         /// There was no response in time. The call may have been executed.
         public static let timeout: Code = "TIMEOUT"
@@ -24,8 +24,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
         public static let outboxFull: Code = "OUTBOX_FULL"
         /// The client was closed, or the subscription ended before it was active.
         public static let closed: Code = "CLOSED"
-        /// This client already subscribes to the topic, and one of the two subscriptions is for a queue group. To
-        /// combine them, use a second client.
+        /// This client already subscribes to the topic, and either the old or the new subscription is for a queue
+        /// group. To have both subscriptions, use a second client.
         public static let alreadySubscribed: Code = "ALREADY_SUBSCRIBED"
         /// The message or an argument of the call is invalid.
         public static let invalidMessage: Code = "INVALID_MESSAGE"

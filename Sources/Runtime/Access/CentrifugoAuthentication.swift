@@ -33,8 +33,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // If Centrifugo connection tokens have no keys of their own, the token was verified with the node's keys.
-            // That makes it a regular Roost token, so apply the restrictions in its `topics` claim.
+            // If no keys are configured for Centrifugo connection tokens, this token was verified with the node's keys.
+            // So it is a regular Roost token, and its `topics` claim applies.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

@@ -65,8 +65,9 @@ package struct Authentication: Sendable {
 
     /// Authenticates a request.
     ///
-    /// Web pages need an allowed origin to use the cookie or to connect anonymously. Without this check, any website
-    /// could use a visitor's browser to reach a broker in the visitor's private network.
+    /// If a request comes from a web page and does not carry a token itself, the page's origin must be allowed. This
+    /// applies both to requests with the login cookie and to anonymous requests. Without this check, any website could
+    /// use a visitor's browser to reach a broker in the visitor's private network.
     ///
     /// Anonymous requests also need a known `Host` header. See ``HostNames``.
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {

@@ -43,8 +43,8 @@ package struct HostNames: Sendable {
         }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
-            // After a bracketed IPv6 address, anything other than a port is invalid. Return an invalid host with its
-            // brackets, so that it matches no known name.
+            // Only a port may follow an IPv6 address in brackets. If anything else follows, keep the brackets, so that
+            // the result matches no known name.
             guard port.isEmpty || port.hasPrefix(":") else { return String(host) }
             host = host[..<end].dropFirst()
         } else if let colon = host.firstIndex(of: ":"), colon == host.lastIndex(of: ":") {

@@ -83,7 +83,7 @@ package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
         let password = Array(password.utf8)
         return [UInt8](unsafeUninitializedCapacity: hashBytes) { hash, count in
             let succeeded = password.withUnsafeBufferPointer { password in
-                // OpenSSL needs slightly more than 128 · N · r bytes, so allow it twice `maximumMemory`.
+                // OpenSSL needs slightly more than 128 · N · r bytes, so set its memory limit to 2 · `maximumMemory`.
                 EVP_PBE_scrypt(
                     UnsafeRawPointer(password.baseAddress)?.assumingMemoryBound(to: CChar.self), password.count, salt,
                     salt.count, UInt64(rounds), UInt64(blockSize), UInt64(parallelism), UInt64(2 * maximumMemory),

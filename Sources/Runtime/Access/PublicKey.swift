@@ -4,8 +4,8 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// The type of the key, represented by one algorithm of its ``TokenAlgorithm/family``. For example, all RSA keys
-    /// have `rs256`, although they can verify other RSA algorithms too.
+    /// Stands for the type of the key. The key also works with the other algorithms of the same
+    /// ``TokenAlgorithm/family``. For example, the value is `rs256` for every RSA key.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 

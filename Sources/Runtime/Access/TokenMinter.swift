@@ -25,8 +25,8 @@ package struct TokenMinter: Sendable {
 
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second.
     ///
-    /// If the principal has no roles, a login token gets an empty `roles` claim. Any other token omits the claim, which
-    /// gives its holder the configured default role.
+    /// If the principal has no roles, the result depends on the kind of token. A login token gets an empty `roles`
+    /// claim. Other tokens get no `roles` claim, so their holders have the configured default role.
     ///
     /// - Parameter renewal: the conditions for renewing a login token; nil for other tokens.
     package func token(for principal: Principal, at wall: WallTime, renewal: TokenRenewal? = nil) -> String {

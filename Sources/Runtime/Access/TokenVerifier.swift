@@ -101,8 +101,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // No key has the token's `kid`. Refuse the token if any key for this algorithm has an id. If none has,
-            // ignore the `kid`.
+            // No key matches the token's key id (`kid`). Ignore the `kid` only if none of the keys for this algorithm
+            // has an id. Otherwise, refuse the token.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

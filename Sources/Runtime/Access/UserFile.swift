@@ -63,8 +63,8 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Removes from a principal the roles and groups that the users file does not give to that user. Admins and users
-    /// who are not in the file are returned unchanged.
+    /// Returns the principal with only those roles and groups that the users file lists for the user. Changes nothing
+    /// if the user is not in the file, or if the file makes the user an admin.
     func restricting(_ principal: Principal) -> Principal {
         guard let user = users[principal.user], !user.roles.contains(AccessPolicy.admin) else { return principal }
         return Principal(

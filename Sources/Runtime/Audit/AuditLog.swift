@@ -103,7 +103,8 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Writes the entries in `early` again if the topic was deleted. See `EarlyEntries`.
+    /// If `$audit` turns out to have been deleted, the entries that this node wrote just after startup are lost. This
+    /// method then writes them again, from the copies in `early`.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

@@ -34,7 +34,7 @@ package final class Backups: Sendable {
         var description: BackupDescription?
     }
 
-    /// A new backup can replace the active one once nobody has read from it for 10 minutes.
+    /// If nobody has read from the active backup for 10 minutes, a new backup may replace it.
     static let timeout: Duration = .seconds(600)
     /// The maximum size of one read: 8 MiB.
     static let readLimit = 8 << 20

@@ -6,7 +6,7 @@ struct CentrifugoFile {
     private let path: String
     private var values: [String: String] = [:]
 
-    /// The sections whose keys may restrict access. An unknown key in one of these sections is an error, because
+    /// The sections that can contain access restrictions. An unknown key in one of these sections is an error, because
     /// ignoring it could give clients too many rights.
     private static let strictSections = [
         "channel.", "client.token.", "client.subscription_token.", "client.proxy.",
@@ -15,8 +15,8 @@ struct CentrifugoFile {
         // The keys of Centrifugo 5.
         "namespaces.", "token_", "api_key",
     ]
-    /// Keys that are ignored even inside `strictSections`. They only save bandwidth or memory, and do not affect
-    /// access.
+    /// Keys that are ignored even inside `strictSections`. Ignoring them is safe: they are optimizations for bandwidth
+    /// or memory, and do not affect access.
     private static let optimizations: Set<Substring> = [
         "allowed_delta_types", "delta_publish", "allow_channel_compaction", "history_meta_ttl",
     ]

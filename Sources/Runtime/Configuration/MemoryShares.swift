@@ -1,8 +1,8 @@
 import Broker
 import Journal
 
-/// Divides a node's memory among the kinds of stored data. Each kind needs a limit, because the node frees memory by
-/// closing connections, and that does not free stored data.
+/// Divides a node's memory among the kinds of stored data. Each kind needs a limit. When memory runs low, the node can
+/// close connections, but that frees no stored data.
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
@@ -11,12 +11,13 @@ package struct MemoryShares {
     private static let topicBytes = 1_200
     /// The extra memory that a topic needs for each additional event loop.
     private static let topicBytesPerLoop = 130
-    /// The maximum memory of a normal row. A larger row counts as several rows towards the limit (see `RowSize`).
+    /// The memory that is allowed for one row. A larger row counts as several rows towards the row limit (see
+    /// `RowSize`).
     private static let rowBytes = 800
-    /// The memory of a remembered message id.
+    /// The bytes needed to remember one message id.
     private static let messageIDBytes = 256
 
-    /// The most topics that fit into the memory: ``ShardSettings/TopicLimits/ceiling``.
+    /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
     /// The soft limit on the number of topics: ``ShardSettings/TopicLimits/limit``.
     package let topics: Int
@@ -32,17 +33,18 @@ package struct MemoryShares {
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
-        // The node can exceed this soft limit by 25%, because users with few topics may still create more. Stay far
-        // enough below `topicCeiling` that admins can create topics even then.
+        // `topics` is a soft limit: users with few topics may exceed it by 25%. Even with that excess, the total must
+        // stay below `topicCeiling`, so that admins can still create topics.
         topics = min(ShardSettings().topics.limit, topicCeiling / 4 * 3)
-        // Rows may use 1/8 of the memory. The soft limit is 1/10, because users with few rows may exceed it by 25%.
+        // Rows may use 1/8 of the memory. Users with few rows may exceed the row limit by 25%, so set that limit to
+        // 1/10 (1/10 × 1.25 = 1/8).
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
-        // The index may use 1/4 of the memory. The soft limit is 1/5, because users with few messages may exceed it by
-        // 25%.
+        // The index may use 1/4 of the memory. Users with few messages may exceed the index limit by 25%, so set that
+        // limit to 1/5 (1/5 × 1.25 = 1/4).
         indexBytes = bytes / 5
-        // The cluster purges the names of deleted topics once they take about 4 MB. Allow at least that much, so that
-        // the automatic purge can start.
+        // Allow at least 4 MiB. The cluster purges the names of deleted topics only when they take about 4 MB, so with
+        // a lower limit the purge would never start.
         deletedNameBytes = max(bytes / 32, 4 << 20)
     }
 }

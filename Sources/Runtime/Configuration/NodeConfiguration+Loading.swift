@@ -8,8 +8,8 @@ extension NodeConfiguration {
 
     /// Loads the configuration of this machine. Flags override the environment, and the environment overrides the file.
     ///
-    /// - Parameter file: the path of the configuration file, which must exist. Defaults to the value of `ROOST_CONFIG`.
-    ///   Without either, ``defaultFile`` is read if it exists.
+    /// - Parameter file: the path of the configuration file, which must exist. If nil, the path comes from
+    ///   `ROOST_CONFIG`. If that variable is not set, ``defaultFile`` is read if it exists.
     package static func load(
         flags: SettingLayer, file: String?, environment: [String: String] = ProcessInfo.processInfo.environment
     ) throws(ConfigurationError) -> NodeConfiguration {

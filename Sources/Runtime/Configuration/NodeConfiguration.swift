@@ -35,11 +35,11 @@ package struct NodeConfiguration: Sendable {
     package let cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package let clusterKeyFiles: [String]
-    /// The replication factor; default 3. It sets the size of the write quorum, not the number of copies: every node
-    /// stores every topic.
+    /// The replication factor; default 3. It decides how many nodes must store a `replicated` publish before the
+    /// publish is acknowledged: more than half of this number. So a factor of 3 requires 2 nodes. If the cluster has
+    /// fewer nodes than the factor, more than half of its nodes are enough.
     ///
-    /// With a factor of 3, a `replicated` publish is acknowledged once a majority of 3, that is 2 nodes, has stored it.
-    /// A cluster with fewer nodes than the factor uses a majority of its nodes.
+    /// The factor does not limit the number of copies. Every node stores every topic.
     package let replicas: Int
     package let authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.

@@ -14,7 +14,7 @@ struct SectionReader {
 
     subscript(key: String) -> String? { values[key] }
 
-    /// Parses a value. `expected` describes the valid values, and completes the error message "… must be `expected`".
+    /// Parses a value. If the value is invalid, the error message says "… must be ", followed by the text `expected`.
     func value<Value>(
         _ key: String, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {

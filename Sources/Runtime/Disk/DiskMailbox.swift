@@ -6,9 +6,9 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     // The fields below are guarded by `mutex`.
     private var elements: [Element] = []
     private var isWakeRequested = false
-    /// A sleeping consumer is woken only for elements that are more urgent than this.
+    /// A new element wakes the receiving thread only if the element is more urgent than this.
     private var wakeThreshold = Urgency.sometime
-    /// The highest urgency among the queued elements that did not wake the consumer.
+    /// Some elements are queued without waking the consumer. This is the urgency of the most urgent one.
     private var highestQuietUrgency = Urgency.sometime
     private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
     private let condition = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// An urgent element always wakes the consumer, even if the queue already holds one. The earlier element may have
-    /// been added by ``enqueue(_:_:)``, which leaves the wakeup to its caller.
+    /// It wakes the consumer even if another urgent element is already queued. That other element may have come from
+    /// ``enqueue(_:_:)``, whose caller may not have called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -70,10 +70,10 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// Never wakes the consumer. The consumer gets the element when it next wakes up, either for an urgent element
         /// or at its deadline.
         case sometime
-        /// Wakes the consumer, unless the consumer raised its threshold in ``drain(until:wakingAbove:)``. It does that
-        /// when its deadline is near.
+        /// Normally wakes the consumer. But a consumer that is about to wake up anyway can ask to be woken only for
+        /// more urgent elements (see ``drain(until:wakingAbove:)``).
         case soon
-        /// Wakes the consumer if its threshold is ``sometime`` or ``soon``.
+        /// Wakes the consumer, unless the consumer has asked to be woken only for ``now``.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -91,8 +91,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold
-        // The new threshold may be lower than the previous one, so an element that is already queued may now be urgent
-        // enough to end the wait.
+        // An element that is already queued may be above the new threshold. If so, do not wait.
         if highestQuietUrgency > wakeThreshold { isWakeRequested = true }
         var end = timespec(
             tv_sec: Int(deadline.nanoseconds / 1_000_000_000), tv_nsec: Int(deadline.nanoseconds % 1_000_000_000))

@@ -17,8 +17,8 @@ extension LogLoop {
         return ticket
     }
 
-    /// Records the result of checking one part of the log for damage. Schedules the next check so that `scrubRate` is
-    /// not exceeded.
+    /// Handles the result of checking one part of the log for damage. Schedules the next check late enough to stay
+    /// within `scrubRate`.
     mutating func completeScrub(_ result: Result<ScrubOutcome, StorageError>) {
         let now = clocks().monotonic
         do {
@@ -39,7 +39,8 @@ extension LogLoop {
         reportCounters()
     }
 
-    /// Examines the segments in which a read or the background check (scrub) has hit an error, and reports any damage.
+    /// Examines the segments that could not be read, and reports any damage. The error may have come from a normal read
+    /// or from the background check (scrub).
     mutating func examine() {
         do { report(try log.examineSuspects()) } catch { observer.notify(.maintenanceFailed(error)) }
     }

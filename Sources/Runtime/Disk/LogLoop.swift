@@ -13,12 +13,13 @@ struct LogLoop: ~Copyable {
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
-    /// Whether `answerSurveys` ran out of time, and may have left some of the queued lookups untried.
+    /// Whether `answerSurveys` ran out of time, perhaps before it had tried all queued lookups.
     private var hasPostponedSurveys = false
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The local sequence number of the newest written record whose publisher asked to wait for the sync.
+    /// Some publishers wait until their record is synced to disk. This is the local sequence number of the newest such
+    /// record that has been written.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -32,8 +33,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of records that no publisher is waiting for. `.distantFuture` while no such records
-    /// are arriving.
+    /// When to write the next batch of non-urgent records. A record is not urgent if no publisher is waiting for it.
+    /// The value is `.distantFuture` while no such records are arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The maximum time that the log thread sleeps. This bounds the delay of commands that are queued without waking
@@ -41,8 +42,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// The maximum time that one iteration of the loop spends answering reads. The same limit applies separately to the
-    /// lookups in `surveys`.
+    /// The maximum time that one iteration of the loop spends answering reads. The loop may spend the same time again
+    /// on `surveys`.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -131,9 +132,10 @@ struct LogLoop: ~Copyable {
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// Returns the urgency that a command must exceed to wake the log thread early.
+    /// Decides which commands may wake the sleeping log thread. A command wakes the thread only if it is more urgent
+    /// than the returned level.
     ///
-    /// If the thread will wake up within `writeDelay` anyway, the threshold is raised to save wakeups:
+    /// If the thread will wake up within `writeDelay` anyway, the level is higher, to save wakeups. In that case:
     ///
     /// - A new record wakes the thread only if its publisher waits for it to be synced.
     /// - A completed sync wakes the thread only if a publisher waits for it, or if another sync is due.
@@ -159,8 +161,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // These records may have been queued for up to `writeDelay` before they were written. Subtract that time,
-        // because `syncDelay` is measured from a record's arrival.
+        // `syncDelay` starts when a record arrives, not when it is written. These records may already have waited up to
+        // `writeDelay` in the queue, so subtract that time.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -250,8 +252,8 @@ struct LogLoop: ~Copyable {
         pending = []
     }
 
-    /// Appends a batch. On a full disk, uses the emergency reserve of disk space if a pending record will free space,
-    /// such as a record that deletes a topic.
+    /// Appends a batch. If the disk is full, the log may use its emergency reserve of disk space. It does so only if
+    /// one of the pending records will free space, for example by deleting a topic.
     private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
@@ -305,8 +307,8 @@ struct LogLoop: ~Copyable {
         surveys = waiting
     }
 
-    /// Starts the queued reads one at a time, until an urgent command arrives or ``readTimeLimit`` is reached. Reads
-    /// that need no disk access are answered at once.
+    /// Starts one queued read after another. Stops when an urgent command arrives, or after ``readTimeLimit``. If a
+    /// read needs no disk access, it is answered at once.
     private mutating func answerReads(unless hasUrgentCommand: () -> Bool) {
         reads.retry(appended: log.appendedThrough, repaired: log.repairVersion, isStalled: isStalled || hasFailed)
         guard reads.hasReady else { return }
@@ -333,9 +335,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt did not find a message at the disk position that the index gave.
-    ///   The message has either just moved or is damaged. The retry reads on the log thread, where messages cannot
-    ///   move, so a second miss means damage.
+    /// - Parameter isRetry: true if the first attempt found no message at the disk position given by the index. Either
+    ///   the message has just been moved, or it is damaged. The second attempt runs on the log thread, so nothing can
+    ///   move the message meanwhile. If that attempt fails too, the message is damaged.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {

@@ -31,7 +31,8 @@ package final class LogThread: Sendable {
         case compacted(CompactionSummary)
         /// The log's index has exceeded ``Settings/indexBytes``, or has room again.
         case indexShortage(IndexShortage)
-        /// Background work failed: a compaction, a repair, the scrub or the end of a backup. The log continues.
+        /// Background work failed, such as compacting, repairing, checking for damage, or finishing a backup. The log
+        /// keeps working.
         case maintenanceFailed(StorageError)
         /// Parts of the log are damaged. The lost records must be requested from peers.
         case damaged(FoundDamage)
@@ -52,12 +53,12 @@ package final class LogThread: Sendable {
         /// Batching avoids waking the log thread for each record, which costs more than the write itself. There is no
         /// delay for an isolated record, or when a publisher is waiting for a sync.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The maximum time from a record's arrival to its sync when no publisher waits for the sync, as with the
-        /// acknowledgement level `accepted`. Default 50 ms. Syncing each of these records separately would cost more
-        /// than all other work together.
+        /// How long a record may stay unsynced if no publisher is waiting for the sync; default 50 ms. For example, a
+        /// publisher does not wait if its acknowledgement level is `accepted`. Syncing each of these records separately
+        /// would cost more than all other work together.
         package var syncDelay: Duration = .milliseconds(50)
-        /// How long a sync may take before the node refuses publishes. Must be shorter than a publisher's timeout for
-        /// the `stored` acknowledgement. Default 3 s.
+        /// If a sync takes longer than this, the node refuses publishes. Default 3 s. The limit must be shorter than
+        /// the time that a publisher waits for a `stored` acknowledgement.
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
@@ -174,8 +175,8 @@ package final class LogThread: Sendable {
         mailbox.put(.read(read, reply))
     }
 
-    /// Finds out where messages are stored on disk. The lookup first waits until the requested records are appended to
-    /// the log. `reply` is called on the log thread.
+    /// Finds out where messages are stored on disk. Waits until the log contains all records up to `read.through`.
+    /// `reply` is called on the log thread.
     package func survey(_ read: SurveyRead, reply: @escaping @Sendable (SurveyPage?) -> Void) {
         mailbox.put(.survey(read, reply))
     }
@@ -185,8 +186,7 @@ package final class LogThread: Sendable {
         mailbox.put(.statistics(topics, reply))
     }
 
-    /// Reads the records that one node wrote between a start and the following stop (one `Origin`). `reply` is called
-    /// on the log thread.
+    /// Reads the records that one node process (an `Origin`) has written. `reply` is called on the log thread.
     package func scan(_ scan: JournalRead, reply: @escaping @Sendable (Result<JournalChunk, StorageError>) -> Void) {
         mailbox.put(.scan(scan, reply))
     }
@@ -204,13 +204,13 @@ package final class LogThread: Sendable {
     /// Releases the files of a backup.
     package func endBackup(reply: @escaping @Sendable () -> Void) { mailbox.put(.endBackup(reply)) }
 
-    /// Starts to report and repair damage. Call it once the log's owner can ask peers for records.
+    /// Lets the log start to report and repair damage. Call it once the node is able to ask its peers for records.
     package func enableRepairs() { mailbox.put(.enableRepairs) }
 
     /// Adds records that a peer returned for a damaged range.
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
-    /// Tells the log whether the peers could supply the records of a damaged range. The log then writes the recovered
+    /// Tells the log whether the peers could supply the records of a damaged range. If they could, the log writes those
     /// records back to disk.
     package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 

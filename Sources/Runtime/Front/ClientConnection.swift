@@ -3,12 +3,12 @@ import Dialects
 import Model
 import NIOCore
 
-/// How far a client's connection is from being closed.
+/// The stages that a client's connection goes through, from open to closed.
 package enum ConnectionStage: Sendable {
     case open
     /// A close frame has been sent or is about to be. Further messages are ignored.
     case closing
-    /// Neither side sends anything more. The connection closes once the last bytes are sent.
+    /// No new data is exchanged. The connection closes once the output that is already queued has been sent.
     case ending
     case closed
 }
@@ -30,10 +30,11 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Overflow output for a slow client, sent after everything in the main queue, `outbound`. The connection is
-    /// congested until the backlog is empty.
+    /// Output that did not fit into the main queue, `outbound`, because the client is slow. This backlog is sent after
+    /// everything in `outbound`. The connection counts as congested until the backlog is empty.
     var backlog: Backlog?
-    /// The number of presence and typing events written since the connection became congested.
+    /// The number of presence and typing events written since the connection became congested. The node assumes that
+    /// the client has not read them.
     var unreadPresenceEvents = 0
     var stage = ConnectionStage.open
     /// How many messages per second the client sends.
@@ -48,13 +49,14 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var isConsole = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
-    /// Counts this connection towards the connection limits. Nil while a ``BareSocket`` holds the permit.
+    /// While this permit exists, the connection counts towards the connection limits. Nil if the connection's
+    /// ``BareSocket`` has the permit instead.
     private var permit: ConnectionPermit?
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether all output, including the upgrade response, is held back until the client's initial subscriptions are
-    /// active. Without this, the client could miss messages published just after it sees the connection open.
+    /// Whether the node holds back all output until the client's initial subscriptions are active. This includes the
+    /// upgrade response. Otherwise, the client would consider itself connected too early, and could miss messages.
     private(set) var isOutputHeld = false
 
     init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
@@ -110,9 +112,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// Whether some of the client's input or requests are waiting while the event loop serves other clients. The
-    /// session stays open until this work is done, even if the socket closes, and still counts towards the connection
-    /// limits.
+    /// Whether the event loop has postponed work for this client in order to serve other clients. Until that work is
+    /// done, the session stays open and counts towards the connection limits, even if the socket closes.
     var hasPostponedWork: Bool { false }
 
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
@@ -154,14 +155,15 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private func transportClosed() {
         transport = nil
         closeTimer.take()?.cancel()
-        // The system may already have reused the descriptor for another connection. Block writes to it, because this
-        // client's remaining requests can still produce output.
+        // Prevent further writes to the socket's descriptor. This client's remaining requests can still produce output,
+        // and the system may already have given the descriptor to another connection.
         if let connection { loop.directSender.disallow(connection) }
         _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
-        // The session outlives its socket, and must keep counting towards the per-address limit. A client behind a
-        // proxy stopped being counted when the socket closed, so count it again.
+        // The socket is closed, but the session still has work to do. Until the session ends, it must count towards the
+        // connection limit of the client's address. For a client behind a proxy, closing the socket has already lowered
+        // that count, so raise it again.
         permit = permit?.countingTowards(address)
         finishPostponedWork()
     }
@@ -315,7 +317,7 @@ final class ClientOpening {
     let principal: Principal?
     /// Bytes to send before everything else: the response to the upgrade.
     let greeting: ByteBuffer
-    /// If set, the connection is accepted only to send the client this refusal.
+    /// If set, the node sends the client this refusal and then closes the connection.
     let refusal: Refusal?
     /// Whether the channel uses TLS. Bytes must then go through the channel and not directly to the socket.
     let isSecure: Bool

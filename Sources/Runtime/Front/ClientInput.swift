@@ -21,8 +21,9 @@ package struct ClientInput<Request> {
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// A short pause in which the node reads from the socket but does not process the input. It has two causes: the
-        /// client has sent many ``NoOpMessages``, or its next request must wait for earlier changes to topics.
+        /// A short pause in which the node reads from the socket but does not process the input. The node pauses if the
+        /// client has sent many ``NoOpMessages``, or if the client's next request must wait for earlier changes to
+        /// topics.
         package static var rest: Self { Self(rawValue: 16) }
     }
 
@@ -67,15 +68,15 @@ package struct ClientInput<Request> {
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
     private var pauses: Pauses = []
-    /// Whether the connection is in the middle of decoding freshly read input. The rest of that input counts as pending
-    /// work, although it is not stored in `bytes`.
+    /// Whether the connection is decoding input that it has just read. If so, more input may be waiting even when
+    /// `bytes` is empty.
     private var isInRead = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
 
     package init() {}
 
-    /// The approximate memory of the postponed bytes and requests, in bytes.
+    /// The approximate memory used by the postponed input and requests, in bytes.
     package var heldBytes: Int { (bytes?.capacity ?? 0) + requests.count * Self.requestBytes + contentBytes }
 
     // MARK: Pauses
@@ -97,15 +98,15 @@ package struct ClientInput<Request> {
         endPause(for: .unreadReplies)
     }
 
-    /// Whether the node may read from the socket. Every pause except `rest` stops reading.
+    /// Whether the node may read from the socket. True if the input is not paused, or if `rest` is the only pause.
     package var mayRead: Bool { pauses.subtracting(.rest).isEmpty }
 
     package func mayDecode(on connection: Connection) -> Bool {
         guard connection.stage != .closed, !hasPostponedRequests, !isPaused(for: .rest) else { return false }
-        // A closing connection ignores the other pauses, because it must decode input to find the client's close frame.
+        // A closing connection must keep decoding to find the client's close frame. So skip the checks below.
         guard connection.stage == .open else { return true }
-        // A client whose socket has closed can no longer read or acknowledge anything. Ignore the pauses that wait for
-        // that, because they would never end.
+        // Some pauses last until the client reads or acknowledges something. If the socket has closed, that will never
+        // happen, so ignore those pauses.
         return pauses.isDisjoint(
             with: connection.hasSocket ? [.controlPlane, .dialect, .unreadReplies] : .controlPlane)
     }
@@ -147,8 +148,7 @@ package struct ClientInput<Request> {
     /// Returns unexecuted requests to the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 
-    /// Records the size of the client messages that contained the postponed requests. Does nothing if no requests are
-    /// postponed.
+    /// Remembers how many bytes the client sent for the postponed requests. Does nothing if no requests are postponed.
     package mutating func setContentBytes(_ count: Int) {
         if hasPostponedRequests { contentBytes = count }
     }
@@ -185,10 +185,11 @@ package struct ClientInput<Request> {
         hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
     }
 
-    /// Checks whether the connection should join the queue of the ``InputScheduler``, and if so marks it as scheduled.
-    /// It should join if it can continue postponed work, or must end its session.
+    /// Decides whether the connection needs a turn from the ``InputScheduler``. It needs one to continue postponed
+    /// work, or to end its session. If so, this method marks the connection as scheduled.
     ///
-    /// - Returns: the number of bytes that wait to be processed, or nil if the connection should not join.
+    /// - Returns: the number of bytes that wait to be processed, or nil if the connection must not be queued for a
+    ///   turn.
     package mutating func requestTurn(on connection: Connection) -> Int? {
         guard !isScheduled, connection.stage != .closed else { return nil }
         if hasPostponedRequests {
@@ -200,7 +201,7 @@ package struct ClientInput<Request> {
         return (bytes?.readableBytes ?? 0) + contentBytes
     }
 
-    /// Returns the work for this turn; nil if none can be done now.
+    /// Returns the next thing to do with the client's input; nil if nothing can be done now.
     package mutating func nextStep(on connection: Connection) -> Step? {
         if !connection.hasSocket, connection.stage != .open { bytes = nil }
         if hasPostponedRequests { return .submitRequests }

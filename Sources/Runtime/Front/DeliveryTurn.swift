@@ -17,15 +17,15 @@ struct DeliveryTurn {
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records. The time limit (`length`) starts again if the previous group
-    /// ended more than `pause` ago.
+    /// Call this before delivering a group of records. If the loop has delivered nothing for longer than `pause`, a new
+    /// turn begins, and the loop may again deliver for up to `length`.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }
 
     /// Call this after delivering a group of records.
     ///
-    /// - Returns: true if the time limit (`length`) is reached. The loop must then check its sockets.
+    /// - Returns: true if the event loop has been delivering for longer than `length`. It must then check its sockets.
     mutating func end(at now: MonotonicTime) -> Bool {
         ended = now
         guard now > began + Self.length else { return false }

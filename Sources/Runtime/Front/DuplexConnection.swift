@@ -5,18 +5,18 @@ import NIOCore
 import WebSocket
 
 /// A connection on which both sides send messages, over WebSocket or plain TCP. The protocol adapter (`Dialect`)
-/// decides what to do with each message, and this class carries out the decisions.
+/// decides what to do with each message, and this class does it.
 ///
-/// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
-/// replies exceed a limit.
+/// A client may keep sending requests without reading the replies. When the unread replies exceed a limit, the node
+/// stops reading from that client.
 ///
-/// Input is decoded in short steps. If the loop has no time for the next step, the rest of the input is postponed, and
-/// the connection waits for its turn in the ``InputScheduler``. ``ClientInput`` holds the state for these decisions.
+/// Input is decoded in short steps. If the event loop has no time for the next step, the connection waits for its turn
+/// in the ``InputScheduler``. ``ClientInput`` tracks the postponed input.
 class DuplexConnection: ClientConnection, ScheduledInput {
     private typealias Input = ClientInput<Postponed>
 
-    /// Work in the queue of postponed requests: a request, or a protocol adapter step that must run after the earlier
-    /// requests.
+    /// An entry in the queue of postponed requests. It is either a request, or an action of the protocol adapter that
+    /// must wait for the earlier requests.
     private enum Postponed {
         case request((connection: ConnectionID, request: Request))
         case step(DialectStep)
@@ -33,7 +33,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     private var input = Input()
-    /// When the postponed requests arrived. See ``FrontLoop/submit(_:arrival:postponing:)``.
+    /// The log's last sequence number when the postponed requests arrived. See
+    /// ``FrontLoop/submit(_:arrival:postponing:)``.
     private var arrival = UInt64.max
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
@@ -69,8 +70,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard stage != .closed else { return }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // Stop reading, because earlier input is still waiting. Stopping and resuming cost system calls, so the
-            // node does this only when a second read has to wait.
+            // Stop reading, because earlier input is still waiting. The node did not stop when that input was
+            // postponed, because it takes a system call to stop and another to resume.
             return setReading(false)
         }
         var rest = bytes
@@ -168,8 +169,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits the postponed requests and then `requests`, all immediately. This can force the event loop to deliver
-    /// its whole backlog of records first.
+    /// Submits all postponed requests at once, followed by `requests`. To execute them, the event loop may first have
+    /// to deliver its whole backlog of records.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -201,7 +202,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if !requests.isEmpty { execute(requests, arrival: arrival, mayPostpone: mayPostpone) }
         case .end(let branch): if let session = branches?.remove(branch) { loop.closed(session) }
         case .close(let code, let reason):
-            // Nothing that the client sent after an invalid message may run.
+            // The client sent an invalid message. Discard the requests that came after it.
             _ = input.removeAllRequests()
             close(code: code, reason)
         default: break
@@ -216,8 +217,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
                 self.arrival = arrival
                 input.requeue(remaining.map(Postponed.request))
-                // If no request could run, pause before retrying. The pause is not needed while the loop has a delivery
-                // backlog, because each retry reduces that backlog.
+                // If none of the requests could run, pause before trying again. But do not pause while records are
+                // waiting for delivery on this loop: each attempt delivers some of them.
                 if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
@@ -251,7 +252,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
                 // A branch must not open before an earlier one has ended, and its requests must wait until it is open.
                 if input.hasPostponedRequests { fallthrough }
             case .send, .sendBinary, .end, .close:
-                // To keep the order, queue this step if any of the client's earlier requests are postponed.
+                // Keep the order: if any earlier request of the client is postponed, postpone this step too.
                 submit(&requests, mayPostpone: true)
                 guard input.hasPostponedRequests else { break }
                 input.postpone(requests: [.step(step)])
@@ -269,7 +270,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard let connection, stage == .open else { return }
         switch step {
         case .request(let request):
-            // The request may be postponed, and the client may reconnect before it runs.
+            // Discard the last will now, because the close request may be postponed. If the client reconnected in the
+            // meantime, the will would be published.
             if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
             requests.append((connection, request))
         case .open(let branch, let form):
@@ -313,9 +315,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// A request whose only effect is to count against the rate limit. A connection can have additional sessions
-    /// (``BranchID``). For each of their requests, the main session submits this one, so its limit covers the whole
-    /// connection.
+    /// A request that only counts against the rate limit. Whenever an additional session (``BranchID``) makes a
+    /// request, the main session submits `rateLimitCharge`. So the main session's limit covers the whole connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -350,7 +351,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// Writes a large event. Its body is encoded once per encoding, and shared by the clients on this event loop.
+    /// Writes a large event. The event loop encodes the body only once for all its clients that use the same format.
     func write(_ parts: EventParts) {
         let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
         write(buffers: frame(parts, around: body))
@@ -382,7 +383,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // Allow postponing, because there can be many requests: MQTT packets may have been waiting for this reply.
+            // This reply may release many MQTT packets that were waiting for it. So allow their requests to be
+            // postponed.
             submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
@@ -463,8 +465,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// Renews the token of a client that logged in with a password. The client cannot do this itself, because it never
-    /// sees the token. If the user no longer exists, the token expires and the connection ends.
+    /// Renews the token of a client that logged in with a password. The node created that token at the login and never
+    /// sent it to the client, so the client cannot renew it. If the user no longer exists, the token expires and the
+    /// connection ends.
     private func renewLogin() {
         guard let loginToken, let logins = loop.logins else { return }
         let result = Result { () throws(Refusal) -> String in try logins.renew(loginToken).token }

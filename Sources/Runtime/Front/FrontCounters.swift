@@ -53,8 +53,8 @@ package struct FrontCounters: Equatable, Sendable {
         /// Messages that were returned to their consumer group undelivered, because this loop's ``GroupInbox`` was
         /// full.
         case groupMessagesDeclined
-        /// Acks and other answers from consumer group members that were dropped because this loop's ``GroupInbox`` was
-        /// full.
+        /// How many answers (such as acks) this loop dropped because its ``GroupInbox`` was full. The answers come from
+        /// the members of consumer groups.
         case groupAnswersDropped
         /// The current numbers of connections and subscriptions. Unlike the other counters, these are set only when
         /// ``FrontPort/figures()`` takes a snapshot.

@@ -156,8 +156,8 @@ package struct MessageRate {
     /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// The client's rate in messages per second. The count is divided by at least one second. Otherwise, a new client's
-    /// first message could show as thousands per second.
+    /// The client's rate in messages per second. A period shorter than one second is treated as a full second.
+    /// Otherwise, a new client's first message could show as thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

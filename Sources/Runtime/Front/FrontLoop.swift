@@ -145,7 +145,7 @@ package final class FrontLoop {
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
     ///
     /// - Parameters:
-    ///   - rate: the default rate limit, in requests per second. A limit that the operator has configured overrides it.
+    ///   - rate: the rate limit in requests per second, unless the operator has configured one.
     ///   - dialect: the name of the protocol, for operators.
     func open(
         _ owner: (ConnectionID) -> SessionOwner, principal: Principal?, rate: Int? = nil, speaking dialect: String
@@ -182,16 +182,16 @@ package final class FrontLoop {
         for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
 
-    /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). The job is
-    /// dropped if its session has closed. A job without a session skips the queue.
+    /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). If the session
+    /// that asked for the job has closed, the job is dropped. If no session asked for the job, it starts at once.
     func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
         jobs.add(id, as: kind, of: connection, start: start)
     }
 
-    /// Submits requests immediately, without postponing any. This can force the event loop to deliver its whole backlog
-    /// of records first.
+    /// Submits all requests immediately. If a request depends on records that are still waiting for delivery, the event
+    /// loop may have to deliver all waiting records first.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
@@ -214,8 +214,8 @@ package final class FrontLoop {
     /// - The request changes a topic, and some loop is still applying earlier changes.
     ///
     /// - Parameters:
-    ///   - arrival: when retrying postponed requests, pass the value that `postpone` received. The requests then do not
-    ///     wait for records that arrived after them.
+    ///   - arrival: the log's last sequence number when the requests arrived. They do not wait for later records. Omit
+    ///     it for new requests. For a retry, pass the number that `postpone` received.
     ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
@@ -226,15 +226,16 @@ package final class FrontLoop {
         let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
-        // now. A client whose requests wait for the backlog thus helps to clear it, using its own time slice.
+        // now. This way, a client that waits for undelivered records spends its own turn on delivering them.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
     }
 
-    /// If the event loop is polling its mailbox, passes the waiting messages to the broker now. A request must see all
-    /// messages that this node has received.
+    /// Passes the messages in the mailbox to the broker, because a request must see all messages that this node has
+    /// received. This is needed only while the loop is polling: in that mode, a new message normally does not wake the
+    /// loop.
     ///
-    /// This method only queues the resulting effects. Submit your requests before performing them: an effect can
-    /// trigger new requests, which would overtake yours.
+    /// The resulting effects are queued, but not performed. Submit your requests first, and perform the effects
+    /// afterwards. Otherwise an effect could trigger new requests that overtake yours.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
@@ -243,8 +244,8 @@ package final class FrontLoop {
 
     /// Called when the mailbox is no longer empty.
     func mailboxFilled() {
-        // If a delivery is already scheduled, wait for it. It was delayed on purpose, so that the loop can check its
-        // sockets.
+        // If a delivery is already scheduled, do not deliver now. The loop postponed that delivery in order to check
+        // its sockets first.
         guard !isDeliveryDue else { return }
         deliver()
         if !shard.hasReceivers, polling.noteWakeup(at: settings.clock().monotonic) { startPolling() }
@@ -269,8 +270,8 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // This call is nested inside an effect, so new effects would be queued, not performed. The time limit would
-        // then miss their cost. If there is a backlog, leave it to a later call.
+        // The loop is in the middle of performing an effect. The effects of this delivery would run only afterwards, so
+        // the time limit could not measure them. If there is a backlog, leave it to a later call.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -327,8 +328,8 @@ package final class FrontLoop {
         if !isDeliveryDue { deliver() }
     }
 
-    /// Runs `input` once this loop's part of the broker has applied every topic change that the node has received so
-    /// far.
+    /// Waits until this loop's shard has applied all topic changes that the node has received so far. Then runs
+    /// `input`.
     @inline(__always)
     private func afterTopicChanges(bytes: Int = 0, _ input: @escaping () -> Void) {
         afterDelivering(through: ledger.lastTopicChange, bytes: bytes, input)
@@ -448,8 +449,8 @@ package final class FrontLoop {
         for event in events {
             switch event.key.scope.kind {
             case .member, .subscribers, .typing: presenceInbox.append(.event(event))
-            // These events decide which client gets the next request or queue group message. Apply them at once, ahead
-            // of the queued presence events.
+            // These events affect which client gets the next request, or the next message of a group. So apply them at
+            // once, without queueing them.
             case .responder, .sharingConsumer, .groupMember: routing.append(event)
             }
         }
@@ -580,7 +581,7 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
-    /// Runs `body` and then performs the effects (I/O actions) that the broker requested while `body` ran. Do not call
+    /// Runs `body`, and then performs the I/O that the broker requested in the meantime (the *effects*). Do not call
     /// this method while an effect is being performed.
     func deferringEffects(_ body: () -> Void) {
         isExecuting = true
@@ -589,7 +590,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The maximum capacity at which the `effects` array is reused. A larger array is freed.
+    /// The `effects` array is reused unless its capacity has grown beyond this limit.
     private static let keptEffects = 256
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
@@ -618,12 +619,12 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // This loop now has subscribers, so go back from polling to wakeups. Wakeups resume only after the mailbox
-            // has been emptied, so trigger one now to empty it.
+            // This loop now has subscribers, so new messages should wake it again. But a message wakes the loop only if
+            // the mailbox was empty. So wake the loop now, to empty the mailbox.
             polling.stop()
             port.wake()
         }
-        // Any call to the broker can leave records undelivered, so check whether a delivery must be scheduled.
+        // After any call to the broker, some records may still be waiting for delivery. If so, schedule their delivery.
         if !isDelivering, isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: true) }
         if !flushQueue.isScheduled { endTurn() }
         scheduleWakeUp()
@@ -653,9 +654,9 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due, but the loop must poll its sockets first. An ordinary timer would fire before the
-        // poll, so use `pause` instead. Setting `wakeUp.at` to zero keeps `scheduleWakeUp` from starting a timer in the
-        // meantime.
+        // More work is already due, but the loop must check its sockets first. A timer would fire before that check, so
+        // continue through `pause`, which waits for the check. Set `wakeUp.at` to zero so that `scheduleWakeUp` starts
+        // no new timer in the meantime.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -703,7 +704,8 @@ package final class FrontLoop {
     /// acknowledge.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// Discards the will of a connection's consumer, ahead of the connection's postponed requests.
+    /// Discards the last will of a connection's consumer, so that the will is never published. This happens
+    /// immediately, even if earlier requests of the connection are still waiting.
     func discardWill(of connection: ConnectionID) { shard.discardWill(of: connection) }
 
     /// Number of unanswered requests on a connection.

@@ -11,8 +11,7 @@ package struct FrontPort: Sendable {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// The highest local sequence number that is safely replicated: a majority of the replicas have synced this node's
-    /// records up to it.
+    /// The local sequence number up to which a majority of the replicas have this node's records on disk.
     let replicas = DurabilityGauge()
     /// Limits the size of the messages from other loops that wait for this loop.
     let payloads = PayloadBudget()
@@ -61,8 +60,9 @@ package struct FrontPort: Sendable {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Tells the loop that the records published on this node are durable on a majority of the replicas, up to the
-    /// local sequence number `sequence`.
+    /// Tells the loop that a majority of the replicas has stored the records that were published on this node.
+    ///
+    /// - Parameter sequence: the local sequence number up to which this is true.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -98,8 +98,8 @@ package struct FrontPort: Sendable {
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
     ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
-    ///   - isClientGone: returns true after the client has disconnected. If only reads remain at that point, they are
-    ///     refused.
+    ///   - isClientGone: returns true after the client has disconnected. The remaining commands are then refused,
+    ///     unless one of them may change something.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
@@ -196,7 +196,7 @@ package struct FrontPort: Sendable {
     /// Whether the loop has webhooks to send right now.
     func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
 
-    /// Accepts clients again after a drain was cancelled.
+    /// Accepts clients again, after the node has stopped sending them to other nodes.
     package func reopen() { run { $0.reopen() } }
 
     /// Returns a refusal if the principal may not perform the action.

@@ -46,8 +46,8 @@ package struct FrontSettings: Sendable {
     package struct AdmissionSettings: Sendable {
         /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
         package var connectionLimit = 100_000
-        /// How many connections beyond a connection limit still get an error response. Any further connection is closed
-        /// at once. Default 1,024.
+        /// How many connections over a connection limit are accepted just to send them an error response. Any further
+        /// connection is closed at once, without a response. Default 1,024.
         package var connectionMargin = 1_024
         /// Maximum number of connections per address, or nil for no limit. Further upgrades are refused with 503.
         /// Default 10,000.
@@ -77,8 +77,8 @@ package struct FrontSettings: Sendable {
         /// Whether to send a message to many sockets with one system call (io_uring). By default, the node uses
         /// io_uring only if it is faster than one call per socket.
         package var sendBatching = SendBatching.automatic
-        /// High watermark of a connection's output in bytes. Above it, live deliveries stop, and the client later
-        /// catches up from the log. Default 256 KiB.
+        /// How many bytes of unsent output a connection may have before the node stops sending it live messages. The
+        /// client later catches up from the log. Default 256 KiB.
         package var highWatermark = 262_144
         /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
         package var lowWatermark = 65_536

@@ -6,11 +6,12 @@ import Model
 ///
 /// Confined to its loop.
 final class HTTPCall {
-    /// The maximum total size of the replies to one HTTP request, in bytes. A single reply may be larger.
+    /// The maximum total size of the replies to one HTTP request, in bytes. The first reply with data is always
+    /// accepted, even if it exceeds this limit.
     private static let byteLimit = 16 << 20
     private static let tooLarge = Refusal.internal(
         "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
-    /// The assumed size of a reply whose messages are still being read from the log.
+    /// An estimate of a reply's size. It is used while the reply's messages are still being read from the log.
     private static let pendingPageBytes = 64 << 10
     /// The reason for ending a call whose client has disconnected.
     static let clientIsGone = "the client has disconnected"
@@ -74,7 +75,8 @@ final class HTTPCall {
         return bytes
     }
 
-    /// Whether the call can be dropped: the client has disconnected, and all remaining commands are reads.
+    /// Whether the call can be dropped, because the client has disconnected and no writes are pending. Any remaining
+    /// commands only read, and nobody would receive their results.
     var isAbandoned: Bool { pendingWrites == 0 && isClientGone?() == true }
 
     /// Stores a reply. Returns whether all commands have been answered.
@@ -101,8 +103,8 @@ final class HTTPCall {
         return missing == 0
     }
 
-    /// Ends the call early, like ``end(because:at:)``. To free memory, it also discards the data that was already read,
-    /// and answers those commands with refusals.
+    /// Ends the call early, like ``end(because:at:)``, and also frees memory. If a command has already read data, the
+    /// data is discarded and the command gets a refusal instead.
     func abort(because reason: String, at now: WallTime) {
         guard answer != nil else { return }
         for index in replies.indices where (replies[index]?.resultBytes ?? 0) > 0 { replies[index] = nil }
@@ -130,7 +132,8 @@ final class HTTPCall {
 }
 
 extension Command {
-    /// Whether the command only reads messages, topics or presence. Such a command is safe to drop.
+    /// Whether the command only reads messages, topics or presence. Such a command can be dropped if its client has
+    /// disconnected.
     fileprivate var isLookup: Bool {
         switch self {
         case .history, .numberedHistory, .row, .presence, .listTopics, .describeTopic, .topicPermission: true
@@ -143,7 +146,7 @@ extension Reply {
     /// The approximate memory of one message, topic or member in a reply, without its payload or state.
     private static let itemBytes = 256
 
-    /// The approximate memory of the messages, topics or members in this reply. It is zero for every reply to a write.
+    /// Roughly how many bytes this reply uses for its messages, topics or members. Always zero for a reply to a write.
     var resultBytes: Int {
         switch self {
         case .history(_, let page): Self.byteCount(of: page.messages)

@@ -29,7 +29,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// handlers were started.
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
-    /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
+    /// Received bytes that have not been passed on yet. They are either an incomplete request head, or an upgrade
+    /// request and all bytes after it.
     private var held = ByteBuffer()
     private var hasPassedBytes = false
     private var isInputClosed = false
@@ -43,8 +44,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var hasPendingRead = false
     /// Whether the relay is in the queue of the ``InputScheduler``.
     private var isScheduled = false
-    /// Whether all earlier responses are written, so that the relay can now answer the waiting upgrade or invalid
-    /// request.
+    /// Whether the relay can now answer the upgrade request or invalid request that is waiting. The relay must first
+    /// write the responses to all earlier requests.
     private var isDecisionDue = false
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
@@ -52,8 +53,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     /// Maximum number of unanswered requests on a connection. Further requests stay buffered.
     ///
-    /// Reading only on demand is not enough: when a client closes the connection, all of its unread input arrives at
-    /// once. That input could start thousands of requests.
+    /// It is not enough to stop reading from the socket. When a client closes the connection, all of its unread input
+    /// arrives at once, and could start thousands of requests.
     private static let pipelineLimit = 16
     /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
     /// megabytes of input can arrive at once when a client closes its side of the connection.
@@ -121,7 +122,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the requests that have
-        // already arrived. If some are still postponed, `endTurn` makes this call later.
+        // already arrived. If some are still postponed, `endTurn` calls `stopAcceptingRequests` later.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
@@ -282,8 +283,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Finishes one read from the socket. The HTTP handlers ask for more data only after they have received some. If
-    /// this read gave them nothing, the relay starts the next read itself.
+    /// Finishes one read from the socket. Normally the HTTP handlers receive the data and then ask for more. If this
+    /// read gave them no data, they will not ask. So the relay starts the next read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break
@@ -311,7 +312,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context?.writeAndFlush(wrapOutboundOut(ByteBuffer(string: "HTTP/1.1 100 Continue\r\n\r\n")), promise: nil)
     }
 
-    /// Stops accepting requests. The HTTP handlers answer the earlier requests and then see the end of input.
+    /// Stops accepting requests. The HTTP handlers still answer the earlier requests. After that, they are told that
+    /// the input has ended.
     private func stopAcceptingRequests() {
         guard ignoreRequests() else { return }
         // Pass the bytes of the current read to the HTTP handlers before signalling the end of input.
@@ -367,7 +369,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         guard case .upgradeWaiting(let request, let count) = stage, let context else { return }
         guard let negotiator else { return context.close(promise: nil) }
         held.moveReaderIndex(forwardBy: count)
-        // If a connection's first request is refused, the connection closes, as it does in the `Sniffer`.
+        // If this is the connection's first request, a refusal also closes the connection. `Sniffer` has the same rule.
         switch negotiator.decide(request, keepsAlive: requests > 0) {
         case .accept(let connection):
             switchToClient(connection, context)
@@ -434,9 +436,9 @@ extension HTTPRelay: ScheduledInput {
 extension HTTPRelay: HTTPStreamTransport {
     func streamWrites(_ data: NIOAny, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.ioOnClosedChannel) ?? () }
-        // Drop a second response to the same request. The HTTP handlers write one if they answer a request and then
-        // find that its body is invalid. A proxy would mistake it for the response to the next request, possibly
-        // another client's.
+        // Drop a second response to the same request. The HTTP handlers respond twice if they answer a request, and
+        // then find that the request's body is invalid. A proxy would take the second response as the answer to the
+        // next request, which may be another client's.
         guard responses < requests else { return promise?.fail(ChannelError.outputClosed) ?? () }
         context.write(data, promise: promise)
     }
@@ -469,8 +471,8 @@ extension HTTPRelay: HTTPStreamTransport {
             }
         }
         guard isWaiting, responses == requests else { return }
-        // The HTTP handlers are in the middle of a write. The next step may shut them down, so let the write return
-        // first.
+        // `awaitEarlierResponses` may shut down the HTTP handlers, but they are in the middle of a write. So call it
+        // after the write has returned.
         context?.eventLoop.assumeIsolated().execute { self.awaitEarlierResponses() }
     }
 }

@@ -1,13 +1,13 @@
 import Glibc
 
-/// Enlarges the heap of the calling thread in advance, to avoid a system call for each new page.
+/// Enlarges the heap of the calling thread in advance, to avoid a system call for each new memory page.
 ///
 /// Outside the main thread, glibc grows the heap one page at a time, with an `mprotect(2)` for each page. In one
 /// measurement, these calls took 7 % of an event loop's time while it stored messages.
 ///
 /// This function allocates many blocks and then frees them. The physical memory returns to the system, but most of the
-/// address space stays writable, so later allocations need no `mprotect`. It has no effect if overcommit is disabled
-/// (`vm.overcommit_memory` 2).
+/// address space stays writable, so later allocations need no `mprotect`. The function has no effect if overcommit is
+/// disabled (`vm.overcommit_memory` 2).
 ///
 /// - Parameter bytes: at most 64 MiB, the maximum size of a thread's heap in glibc.
 func reserveHeap(_ bytes: Int = 48 << 20) {

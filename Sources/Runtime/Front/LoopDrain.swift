@@ -15,7 +15,7 @@ final class LoopDrain {
     private let eventLoop: any EventLoop
     /// Whether the node is stopping or is leaving the cluster.
     private var isNodeDraining = false
-    /// The timers that move clients during an operator's drain; nil if no such drain is in effect.
+    /// The timers that send clients to other nodes during an operator drain; nil if there is no operator drain.
     private var operatorMoves: [Scheduled<Void>]?
 
     init(on eventLoop: any EventLoop) {
@@ -28,24 +28,24 @@ final class LoopDrain {
         return operatorMoves == nil || isConsole ? nil : .unavailable("\(OperatorDrain.reason): use another one")
     }
 
-    /// Moves the clients to other nodes at random times within the window, and refuses new clients. See
-    /// ``ClientConnection/move(retryAfter:nodes:)``.
+    /// Refuses new clients, and moves the connected clients to other nodes. Each client moves at a random time before
+    /// `window` has passed. See ``ClientConnection/move(retryAfter:nodes:)``.
     func startNodeDrain(of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]) {
         isNodeDraining = true
         _ = scheduleMoves(of: clients, within: window, nodes: nodes)
     }
 
-    /// Accepts clients again, unless an operator's drain is in effect.
+    /// Accepts clients again, unless an operator has also told the node to move its clients away.
     func endNodeDrain() { isNodeDraining = false }
 
-    /// Like ``startNodeDrain(of:within:nodes:)``, with two differences: admin consoles stay connected, and the moves
-    /// can be cancelled.
+    /// Moves the clients to other nodes, like ``startNodeDrain(of:within:nodes:)``. But admin consoles stay connected,
+    /// and the operator can cancel this drain.
     func startOperatorDrain(of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]) {
         cancelOperatorDrain()
         operatorMoves = scheduleMoves(of: clients.filter { !$0.isConsole }, within: window, nodes: nodes)
     }
 
-    /// Ends an operator's drain. Clients that have not moved yet stay connected.
+    /// Stops the moves that an operator has started. Clients that are still connected to this node stay here.
     func cancelOperatorDrain() {
         for move in operatorMoves ?? [] { move.cancel() }
         operatorMoves = nil

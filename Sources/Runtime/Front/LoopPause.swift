@@ -19,8 +19,9 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The current task may still schedule a flush. If the flush ran during the pause, it could leave the loop no
-        // time to poll its sockets. Nesting two `execute` calls makes the pause start after the flush.
+        // The current task may still schedule a flush of the loop's output. That flush could use up the whole pause,
+        // leaving no time to poll the sockets. So the pause must start after the flush. The two nested `execute` calls
+        // ensure this.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

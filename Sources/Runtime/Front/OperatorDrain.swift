@@ -10,8 +10,10 @@ package final class OperatorDrain: Sendable {
     package static let reason = "this node is drained"
 
     private let ports: [FrontPort]
-    /// Whether the node is drained. The event loops are notified while this lock is held. So if one thread starts a
-    /// drain while another cancels it, all loops see the two calls in the same order.
+    /// Whether the node is drained.
+    ///
+    /// A thread holds this lock while it notifies the event loops. So if two threads start and cancel a drain at the
+    /// same time, all loops see the two calls in the same order.
     private let state = Mutex(false)
 
     init(ports: [FrontPort]) { self.ports = ports }

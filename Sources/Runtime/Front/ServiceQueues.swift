@@ -63,8 +63,8 @@ struct ServiceQueues {
 /// session, such as a read of the log.
 ///
 /// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
-/// any number of jobs. Jobs over the limit wait in this queue, and the sessions take turns to start them. When a
-/// session closes, its waiting jobs are dropped. The broker limits the number of jobs of each session.
+/// any number of jobs. Jobs over the limit wait in this queue, which serves the sessions in turn. When a session
+/// closes, its waiting jobs are dropped. The broker limits the number of jobs of each session.
 private struct ServiceQueue {
     private struct Job {
         let id: ReadID

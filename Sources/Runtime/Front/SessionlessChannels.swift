@@ -18,6 +18,7 @@ final class SessionlessChannels {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
     }
 
-    /// Stops tracking a connection that closed before it became a ``ClientConnection``, and ends its permit.
+    /// Stops tracking a connection that closed before it became a ``ClientConnection``. The connection then no longer
+    /// counts towards the connection limits.
     func removeClosed(_ channel: any Channel) { channels.removeValue(forKey: ObjectIdentifier(channel))?.permit.end() }
 }

@@ -102,7 +102,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         hasInput = true
         // A refused client can keep sending while TLS shuts down. That input is dropped.
         guard !isDecided else { return }
-        // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
+        // The HTTP headers can only end at a line break, so parse only when one arrives. Otherwise a slow client would
         // cause a full parse every few bytes.
         let endsLine = bytes.contains(0x0A)
         if received.isEmpty {
@@ -140,8 +140,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
                 }
             }
             guard consumed > InputScheduler.cheapHTTPBytes else { return decide() }
-            // Checking a large request head can take milliseconds. If the loop has no time left, pass the request to
-            // the `HTTPRelay`, which also handles upgrades and can postpone them.
+            // Checking a large request head can take milliseconds. If the loop has no time for that now, pass the
+            // request to the `HTTPRelay`. The relay can do the WebSocket upgrade later.
             if !loop.input.runIfTimeIsLeft(decide) { handToHTTP(input) }
         } catch {
             stopSniffing()

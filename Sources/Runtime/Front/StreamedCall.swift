@@ -2,8 +2,8 @@ import Broker
 import Model
 import Synchronization
 
-/// Runs a broker command with several replies on behalf of an HTTP endpoint. The first reply arrives automatically;
-/// call ``more()`` to request each further one.
+/// Lets an HTTP endpoint run a broker command that has several replies. The first reply arrives automatically. Call
+/// ``more()`` for each further reply.
 final class StreamedCall: Sendable {
     /// The replies. The stream holds at most one unread reply at a time.
     private let replies: AsyncStream<Reply>

@@ -49,7 +49,8 @@ final class SystemCalendar: Sendable {
     }
 
     /// How far the system clock is ahead of this clock, in milliseconds; negative if it is behind. The value is
-    /// normally 0. It is nonzero after the system clock jumps, until this clock follows.
+    /// normally 0. When the system clock jumps, the two clocks differ for a while, because this clock adopts the new
+    /// time after a delay.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

@@ -85,9 +85,9 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // The request comes from a web page whose origin is not on the allowlist. That rules out cookies and
-            // anonymous access, but not tokens. Accept the connection, so that the client can send a token in its first
-            // message.
+            // The request comes from a web page whose origin is not on the allowlist. Such a client may not use cookies
+            // or connect anonymously, but it may log in with a token. Accept the connection, so that the client can
+            // send the token in its first message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
@@ -222,10 +222,10 @@ struct UpgradeNegotiator {
 extension RequestHead {
     /// Whether the connection can be reused for another request if this upgrade is refused.
     ///
-    /// The request must have no body. The node would not read the body, and would then mistake it for the next request.
+    /// The request must have no body. The node would leave the body unread, and later mistake it for the next request.
     ///
-    /// The method must be `GET`, because the error response has a body. A proxy expects no body in a response to
-    /// `HEAD`, and would mistake it for the next response.
+    /// The method must be `GET`, because the node's error response has a body. After a `HEAD` request, a proxy expects
+    /// no body, and would mistake the body for the next response.
     fileprivate var allowsReuseAfterRefusal: Bool { isPersistent && method == "GET" && !announcesBody }
 
     /// The origin of the page that sent the request.

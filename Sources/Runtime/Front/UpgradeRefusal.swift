@@ -67,8 +67,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The error to send to the client. Nil if this reason covers several errors, as `authentication` does. The caller
-    /// then chooses the error.
+    /// The error to send to the client; nil if the caller must choose the error. For example, `authentication` can
+    /// stand for several different errors.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

@@ -47,8 +47,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // Any input counts as a sign of life, even input that arrived earlier and had to wait. The client's pong may
-        // still be queued behind that input.
+        // Treat buffered input as a sign of life too, although it arrived earlier. The client may already have sent a
+        // pong that is further back in the buffer.
         unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {

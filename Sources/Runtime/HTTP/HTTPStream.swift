@@ -93,9 +93,8 @@ final class HTTPStream: Channel, ChannelCore {
         if !isOpen { call.close() }
     }
 
-    /// Cancels the command that produces the streamed response, if there is one. Call this method at the end of every
-    /// request. The code that writes the response body cannot do this cleanup, because it does not run for HEAD
-    /// requests.
+    /// Cancels the command that produces the streamed response, if there is one. Call this at the end of every request.
+    /// Do not leave it to the code that writes the response body: that code never runs for a HEAD request.
     func closeCall() { call.withLock { $0.take() }?.close() }
 
     /// Passes received bytes to the HTTP handlers.

@@ -10,7 +10,7 @@ struct OperationsEndpoint: Sendable {
 
     func addRoutes(to router: Router<RoostContext>) {
         router.get("/healthz") { _, _ in
-            // Answers only after every event loop has answered; if a loop hangs, the probe times out.
+            // Wait until every event loop has responded. If a loop hangs, the health check times out.
             _ = await collectors.figures.next()
             return Response.content(.ok, Array("ok\n".utf8), type: "text/plain; charset=utf-8")
         }

@@ -79,8 +79,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Returns a refusal if `creator` may not run the schedule. Roles and groups that `creator` has since lost in the
-    /// users file do not count. The same rule applies when the schedule runs.
+    /// Returns a refusal if `creator` may not run the schedule. The check ignores roles and groups that the users file
+    /// no longer gives to `creator`. The node does the same when it runs the schedule.
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
         await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }

@@ -7,8 +7,8 @@ import JSON
 import Model
 import NIOCore
 
-/// `GET /api/v1/trace`: reports what happens to messages on their way to each subscriber, on any node. Requires the
-/// right to monitor.
+/// `GET /api/v1/trace`: follows messages through the whole cluster, and reports what happens on the way to each
+/// subscriber. Requires the right to monitor.
 ///
 /// Streams one JSON object per line. Empty lines serve as keep-alives.
 extension RESTEndpoint {

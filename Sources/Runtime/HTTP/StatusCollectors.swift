@@ -4,7 +4,7 @@ import Model
 /// Collects the node's status for HTTP requests. Concurrent requests share the work, so a flood of requests does not
 /// flood the event loops and the control plane.
 struct StatusCollectors: Sendable {
-    /// Collects the statistics of the event loops that serve clients. It waits for every loop, then adds them up.
+    /// Collects the statistics of the event loops that serve clients. Adds up the numbers once every loop has answered.
     let figures: SharedCollector<FrontFigures>
     /// All metrics, in the text format of Prometheus.
     let metrics: SharedCollector<String>

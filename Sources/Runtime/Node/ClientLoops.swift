@@ -42,7 +42,7 @@ final class ClientLoops: Sendable {
         for port in all { port.presenceChanged(events) }
     }
 
-    /// Tells all event loops which peers are alive, including the ones that this node cannot reach.
+    /// Tells all event loops which peers are alive. A peer can be alive even if this node cannot reach it.
     func reportPeers(_ peers: LivingPeers) {
         for port in all { port.peersChanged(peers) }
     }

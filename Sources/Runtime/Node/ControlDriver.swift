@@ -15,9 +15,9 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
     /// Repairs the local log with records that were fetched from peers.
     func restore(_ records: [Record])
-    /// Tells the log whether the peers could supply the records of a damaged range.
+    /// Tells the log the result of asking the peers for the records of a damaged range.
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
-    /// Sends `replicated` acks to the waiting publishers, for all records up to this local sequence number.
+    /// Acknowledges all messages up to this local sequence number whose publishers are waiting for a `replicated` ack.
     func reportReplicated(through sequence: UInt64)
     /// Passes presence events to every client event loop: a user joined, left, changed state, or started or stopped
     /// typing.
@@ -57,7 +57,7 @@ package final class ControlDriver: Sendable {
         var isWakeRequested = false
         /// Whether this node has a replication connection to any peer.
         var hasLanes = false
-        /// Whether the inbox holds a notification of a disk sync for which the control loop has not been woken.
+        /// Whether the log has reported a disk sync to the inbox without waking the control loop.
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
@@ -96,8 +96,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// The state that only the control loop uses. It is a class, so that reading one property does not copy the control
-    /// plane.
+    /// The state that only the control loop uses. If this were a struct, reading one property could copy all of it,
+    /// including the control plane.
     private final class Core {
         var plane: ControlPlane
         let ledger: PeerLedger
@@ -165,7 +165,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// Enqueues sequenced records without waking the loop. Returns whether the caller must call ``wake()``.
+    /// Adds sequenced records to the control loop's inbox. This method never wakes the loop. If it returns true, the
+    /// caller must call ``wake()``.
     ///
     /// While no peer is connected, records are not urgent. They wait in the inbox until 1 MiB is queued, or until
     /// another input wakes the loop.
@@ -193,7 +194,7 @@ package final class ControlDriver: Sendable {
         if mustWake { wake() }
     }
 
-    /// Wakes the control loop if it has yet to process a report of a disk sync. Call this when a client has started to
+    /// Wakes the control loop if a report of a disk sync is waiting in its inbox. Call this when a client starts to
     /// wait for replication.
     func wakeForPendingSync() {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
@@ -235,7 +236,7 @@ package final class ControlDriver: Sendable {
             hasEnded = true
             return loop.submit {}
         }
-        // This fails only if the loop has shut down already. Then there is nothing left to answer.
+        // This fails only if the loop has already shut down. In that case, no calls are waiting for an answer.
         _ = try? await last.get()
     }
 

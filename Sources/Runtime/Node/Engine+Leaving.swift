@@ -39,7 +39,7 @@ extension Engine {
         ledger.setClosed(nil)
     }
 
-    /// Records in the registry that this node has left, and waits until another member confirms it.
+    /// Writes this node's departure to the registry, and waits until another member confirms the departure.
     func recordDeparture(user: String) async -> Result<RemovedMember, Refusal> {
         let sequence = record(DepartureRecord(node: identity.id, name: identity.name, user: user))
         let isKept = await awaitControl(Self.departureTimeout) { plane, now in

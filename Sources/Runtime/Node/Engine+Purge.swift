@@ -4,8 +4,8 @@ import Model
 
 /// Purges the names of deleted topics, on an operator's request or when too many have accumulated.
 extension Engine {
-    /// When this many names of deleted topics have accumulated, the cluster purges them automatically. At this limit,
-    /// the names use about 4 MB of memory.
+    /// After this many topics have been deleted, the cluster automatically replaces their names with short hashes. At
+    /// this limit, the names use about 4 MB of memory.
     private static let deletedNameLimit = 10_000
     /// How long a purge request waits for the purge record to reach this node's disk.
     private static let purgeLimit: Duration = .seconds(10)

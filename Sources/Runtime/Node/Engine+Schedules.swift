@@ -31,8 +31,8 @@ extension Engine {
         return registry.limit(metBy: schedule, isOfAdmin: isOfAdmin, replacing: id).map { .scheduleLimit($0) }
     }
 
-    /// - Parameter id: the schedule to replace. It is removed in the batch that writes `change`, so other nodes see the
-    ///   removal and the change at about the same time.
+    /// - Parameter id: the schedule to replace. Its removal is written in the same batch as `change`, so other nodes
+    ///   see both at about the same time.
     private func write(_ change: ScheduleChange, replacing id: String? = nil) async -> Result<Void, Refusal> {
         if let trouble = ledger.trouble { return .failure(.unavailable(trouble)) }
         let now = settings.clock().wall

@@ -156,8 +156,8 @@ package final class Engine: Sendable {
 
     /// Joins the cluster, and then starts to run schedules.
     ///
-    /// It contacts the nodes in the `join` setting, and waits until they have sent their topics, members and schedules
-    /// (see ``StartupWait``). The wait ends early if `isOver` returns true.
+    /// This node contacts the nodes in the `join` setting. It waits until they have sent their topics, members and
+    /// schedules (see ``StartupWait``). The wait ends early if `isOver` returns true.
     package func join(unless isOver: () -> Bool) async throws {
         if !settings.join.isEmpty {
             membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
@@ -176,14 +176,14 @@ package final class Engine: Sendable {
             }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
-            // If joining is slow, start the scheduler early. The peers already leave some schedules to this node, and a
-            // scheduled publish is skipped if it is more than `misfireWindow` late.
+            // If joining is slow, start the scheduler now. The peers already expect this node to run some of the
+            // schedules. If the node is more than `misfireWindow` late, their messages are not published.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
         }
     }
 
-    /// Logs the reason if the node has stopped waiting for its peers before it has caught up with them.
+    /// Called when the node stops waiting for its peers. If the node has not caught up with them, logs why.
     private func report(_ lag: RegistryLag) {
         switch lag {
         case .noPeer where !settings.join.isEmpty:
@@ -277,8 +277,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs a warning when the system clock jumps. The node ignores such a jump at first. This also logs a notice once
-    /// the node follows the system clock again.
+    /// Logs a warning when the system clock has jumped. The node ignores the jump for 10 minutes. Logs a notice when
+    /// the node uses the system clock again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

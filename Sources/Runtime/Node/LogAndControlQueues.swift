@@ -1,7 +1,7 @@
 import Model
 import Synchronization
 
-/// Passes every sequenced record to two queues: the log thread's and the control plane's.
+/// Passes every sequenced record to two queues: one for the log thread, and one for the control plane.
 ///
 /// The ledger and the control plane depend on each other, so they are set up in three steps:
 ///
@@ -33,8 +33,8 @@ final class LogAndControlQueues: RecordQueues {
                 preconditionFailure("connect must be called before anything is sequenced")
             }
             let bytes = LogLoop.cost(of: batch)
-            // Give the batch to the control plane before the log thread. Otherwise the log thread could sync the batch
-            // and report that sync to the control plane before the control plane has the batch.
+            // The control plane must get the batch first. Otherwise the log thread could report that the batch is on
+            // disk before the control plane has seen the batch.
             if control.enqueue(sequenced: batch, bytes: bytes) { state.mustWakeControl = true }
             if log.enqueue(batch, bytes: bytes) { state.mustWakeLog = true }
         }

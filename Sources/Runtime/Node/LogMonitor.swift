@@ -36,10 +36,10 @@ final class LogMonitor: LogObserver {
             control?.synced(through: sequence, isAwaited: isAwaited)
             // Wake the control plane if a publisher is waiting for a `replicated` ack.
             //
-            // `isAwaited` can miss such a publisher, because it reflects only the original publish. A client may
-            // publish without asking for an ack, and then resend the same message with a request for one.
+            // Checking `isAwaited` is not enough. It is false if a client first sent a message without asking for an
+            // ack, and asked for one only in a retry.
             //
-            // If a publisher starts to wait after this point, its event loop wakes the control plane.
+            // If a publisher starts to wait later, its event loop wakes the control plane.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -20,16 +20,16 @@ package protocol NodeServices: Sendable {
     func describe(
         _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)
 
-    /// Runs an SQL query. `deliver` receives the result in chunks; its last call carries either the final chunk or a
-    /// refusal.
+    /// Runs an SQL query. `deliver` receives the result in chunks. The last call to `deliver` passes either the final
+    /// chunk or a refusal.
     ///
-    /// - Parameter owner: the client whose quota the query uses.
+    /// - Parameter owner: the query counts toward the quota of this user or address.
     func query(
         _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
 
-    /// Tells the other nodes that an event loop has subscribed to or unsubscribed from memory topics, which are not
-    /// stored on disk. `confirmed` is called when every reachable member has acknowledged the change.
+    /// Tells the other nodes that an event loop has changed its subscriptions to memory topics (topics that are not
+    /// stored on disk). Calls `confirmed` when every reachable member has acknowledged the change.
     func announceInterest(
         loop: Int, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void)
 

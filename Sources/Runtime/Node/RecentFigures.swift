@@ -30,8 +30,8 @@ package struct RecentFigures: Sendable {
     /// Whether it is time for the next sample.
     package func isDue(at now: MonotonicTime) -> Bool { last.map { now - $0.at >= Self.interval } ?? true }
 
-    /// Adds a sample. `published` and `delivered` are running totals. A rate needs two totals, so the first call adds
-    /// no sample.
+    /// Records the current figures as a sample. `published` and `delivered` are running totals. The first call only
+    /// stores these totals, because it takes two calls to compute a rate.
     package mutating func add(published: UInt64, delivered: UInt64, connections: Int, at now: Now) {
         defer { last = (now.monotonic, published, delivered) }
         guard let last, now.monotonic > last.at else { return }

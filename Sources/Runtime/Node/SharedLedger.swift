@@ -10,10 +10,10 @@ package protocol RecordQueues: Sendable {
     var hasRoom: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
-    /// Wakes the log thread and the control plane, if the enqueued batches require it. Called without the sequencer's
-    /// lock.
+    /// Wakes the log thread and the control plane, if they need to process the queued batches. The caller does not hold
+    /// the sequencer's lock.
     ///
-    /// - Parameter defersLog: whether to leave the log thread asleep until a later call.
+    /// - Parameter defersLog: if true, this call does not wake the log thread. A later call will.
     func wakeReaders(defersLog: Bool)
 }
 
@@ -35,8 +35,8 @@ package final class SharedLedger: Sendable {
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
     /// See ``Ledger/lastTopicChange``. Event loops read it for every input, so it is atomic and needs no lock.
     let lastTopicChange = Atomic<UInt64>(0)
-    /// Lets event loops check for a backlog of topic changes without taking the lock. They check on every request. If
-    /// this is false, no loop has a backlog.
+    /// If this is false, no event loop has a backlog of topic changes. The loops check for a backlog on every request,
+    /// so this flag is atomic and they can read it without the lock.
     private let mayHaveTopicChangeBacklog = Atomic(false)
     /// A copy of ``LoopMailboxes/isFullForPeers``. Replication reads it for every frame, so it needs no lock.
     let isFullForPeers = Atomic(false)
@@ -46,7 +46,7 @@ package final class SharedLedger: Sendable {
         var mailboxes: LoopMailboxes
         /// Why the disk does not accept records at present; nil while it accepts them.
         var trouble: String?
-        /// Whether topics can still be deleted despite the disk problem, to free space.
+        /// Whether the node still accepts topic deletions during `trouble`. Deleting topics frees disk space.
         var takesDeletions = false
         /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
@@ -69,10 +69,10 @@ package final class SharedLedger: Sendable {
         wakes.withLock { $0[loop] = wake }
     }
 
-    /// Refuses records while the disk has a problem. Pass nil to accept records again.
+    /// Makes this node refuse new records because its disk has a problem. Pass nil when the problem is over.
     ///
-    /// - Parameter takesDeletions: whether topics can still be deleted and their retention changed. True if the only
-    ///   problem is a full disk.
+    /// - Parameter takesDeletions: whether clients can still delete topics and change a topic's retention. Pass true if
+    ///   the only problem is a full disk.
     package func setTrouble(_ trouble: String?, takesDeletions: Bool = false) {
         state.withLock {
             $0.trouble = trouble
@@ -94,8 +94,8 @@ package final class SharedLedger: Sendable {
     /// the event loops, the log and the control plane.
     ///
     /// - Parameters:
-    ///   - loop: the caller's own event loop, which needs no wakeup.
-    ///   - defersWakeup: whether the log thread stays asleep until ``wakeLog()``.
+    ///   - loop: the caller's own event loop. It is already running, so this method does not wake it.
+    ///   - defersWakeup: if true, this method does not wake the log thread. Call ``wakeLog()`` later.
     func sequence<Result: Sendable>(
         from loop: Int?, defersWakeup: Bool = false, _ body: (inout Sequencer, inout [Sequenced]) -> sending Result
     ) -> Result {

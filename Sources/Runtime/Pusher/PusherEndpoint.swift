@@ -12,8 +12,8 @@ struct PusherEndpoint: Sendable {
 
     /// The API lists the users of a presence channel only if the channel has at most this many connections.
     ///
-    /// This is twice a channel's subscriber limit, because clients that subscribe on several nodes at the same time can
-    /// exceed that limit.
+    /// The value is twice the number of subscribers that a channel allows. The margin is needed because a channel can
+    /// get too many subscribers when clients join on several nodes at once.
     private static let listedConnections = 2 * ShardSettings().presence.listedMembersOfUsers
 
     init(rest: RESTEndpoint) {

@@ -2,10 +2,10 @@ import Broker
 import Logging
 import Model
 
-/// The node's side of a running statement. It starts a worker, and serves the worker's requests for messages and
-/// memory. Releasing this object kills the worker.
+/// The node's side of a running SQL statement. The statement itself runs in a worker process. This object starts the
+/// worker, and gives it messages and memory when it asks. Releasing this object kills the worker.
 ///
-/// The worker runs only during ``advance(_:)``. Used only by the thread that runs the query.
+/// The worker runs only during ``advance(_:)``. Only the query's thread may use this object.
 final class QueryExecution {
     /// Nil until the worker has prepared the statement.
     private(set) var shape: ResultShape?
@@ -35,7 +35,7 @@ final class QueryExecution {
             assignment.topics.append(try reader.summary())
         }
         self.readers = readers
-        // Allow frames that are larger than a row: repairing invalid UTF-8 can triple a row's size.
+        // The frame limit must be well above the row limit, because replacing invalid UTF-8 can triple a row's size.
         process = try WorkerProcess(frameLimit: 4 * service.settings.rowBytes)
         try send(assignment.encoded)
     }
@@ -126,7 +126,7 @@ final class QueryExecution {
         return false
     }
 
-    /// Chooses the messages for the next execution of a live query's statement.
+    /// Prepares a live query to run its statement again, by choosing which messages that run will read.
     func startPass() {
         let now = source.sequence()
         for reader in readers { reader.startPass(through: now, isIncremental: shape?.isIncremental ?? false) }

@@ -10,8 +10,8 @@ enum QueryStop: Error, Sendable {
     case refusal(Refusal)
 }
 
-/// Enforces a query's limits on time and rows, in the node. Any thread may request a stop. Everything else must be
-/// called on the thread that runs the query.
+/// Enforces a query's limits on time and rows. It runs in the node's process, not in the worker. Any thread may request
+/// a stop. Everything else must be called on the thread that runs the query.
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
@@ -21,7 +21,7 @@ final class QueryGuard: @unchecked Sendable {
     private let isCancelled = Atomic(false)
     /// The time limit that the query has exceeded, in milliseconds; 0 if none.
     private let exceededTime = Atomic<Int64>(0)
-    /// Used only by the thread that runs the query.
+    /// The query's progress. Only the thread that runs the query uses this property.
     var figures = QueryFigures()
     private var passRows = 0
     private var uncheckedWork = 0
@@ -60,7 +60,7 @@ final class QueryGuard: @unchecked Sendable {
 
     func resetPassRows() { passRows = 0 }
 
-    /// How many more rows it takes to exceed a row limit, that is, the remaining allowance plus one.
+    /// How many more rows would put the query over a row limit. For example, if 10 more rows are allowed, this is 11.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

@@ -6,8 +6,8 @@ import Synchronization
 
 /// Runs one query in time slices. SQLite runs in a worker process (``QueryExecution``).
 ///
-/// The slices run one after another on the threads of the ``QueryService``. Code that runs outside a slice must not
-/// touch the query's working state. It asks for the next slice through `control`, which has a lock.
+/// The slices run one after another on the threads of the ``QueryService``. Only a slice may touch the query's working
+/// state. Other code uses `control`, which has a lock, to ask for the next slice.
 ///
 /// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
 /// and ``resume()`` is called.
@@ -16,7 +16,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private static let flushDelay: Duration = .milliseconds(200)
     /// The maximum number of result rows that a live query keeps for comparison with its next result.
     private static let rememberedRows = 10_000
-    /// Result rows whose JSON is larger than this (2 MiB) count towards the query's memory limit. Smaller rows do not
+    /// The size above which a result row counts towards the query's memory limit: 2 MiB of JSON. Smaller rows do not
     /// count, because the chunk size already limits their memory.
     private static let largeRowBytes = 2 << 20
 
@@ -207,8 +207,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return execution
     }
 
-    /// Sends the collected rows if they have waited long enough. Then lets the worker run until its next report. The
-    /// worker returns no more rows than are needed to fill the chunk.
+    /// Sends the collected rows to the client if they have waited long enough. Then asks the worker process for more
+    /// rows, and waits for its answer. The worker returns at most enough rows to fill the current chunk of the result.
     private func advance(_ execution: QueryExecution) throws(QueryStop) {
         guardian.yieldTurn()
         try guardian.check()

@@ -27,8 +27,8 @@ package struct QuerySettings: Sendable {
     /// The maximum size of a single value, and of a row inside SQLite (for example, during a sort). Default 2 MiB,
     /// which is enough for the largest possible message and its other columns.
     ///
-    /// This size also limits how long one query can delay others, because a query cannot pause in the middle of a
-    /// value.
+    /// A query cannot be paused while it processes one value. So this size also limits how long one query can delay
+    /// others.
     package var valueBytes = 2 << 20
     /// The maximum size of a row in the result. Default 8 MiB.
     package var rowBytes = 8 << 20

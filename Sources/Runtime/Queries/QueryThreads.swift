@@ -5,7 +5,8 @@ import Synchronization
 
 /// A thread pool for queries. It starts threads on demand, so that one query does not block another.
 ///
-/// The threads never exit. When a thread exits, Linux kills the worker processes that it started (`PR_SET_PDEATHSIG`).
+/// The threads never exit. If one did, Linux would kill the worker processes that this thread had started
+/// (`PR_SET_PDEATHSIG`).
 final class QueryThreads: Sendable {
     /// The maximum number of threads, chosen to match the default limit on active queries. When all threads are busy,
     /// further work is queued.
@@ -51,11 +52,12 @@ final class QueryThreads: Sendable {
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long a waiting query waits for a running query to yield. After this time, it starts anyway.
+    /// The longest time that a query waits for its turn. After that, the query starts even if the running query has not
+    /// paused.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
-        /// The queries that currently have a turn, each with the time at which its turn began.
+        /// The queries that may run right now, and when each one's turn began.
         var turns: [ObjectIdentifier: MonotonicTime] = [:]
         var waiting: [Waiting] = []
         var count: UInt64 = 0
@@ -93,7 +95,8 @@ final class QueryTurns: Sendable {
         }
     }
 
-    /// If the query's time is up and other queries are waiting, ends its turn and waits for a new one.
+    /// Lets other queries run if this query has used up its time slice and others are waiting. In that case, the call
+    /// blocks until this query may continue.
     func yield(_ query: ObjectIdentifier, of share: QueryShare) {
         let isOver = state.withLock { state in
             guard let start = state.turns[query] else { return true }
@@ -125,10 +128,10 @@ final class QueryTurns: Sendable {
     }
 }
 
-/// The shared state of all queries of one owner.
+/// The state that all queries of one user (``QuotaOwner``) share.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// When one of this owner's queries last got a time slice, as a serial number. The owner with the lowest number has
+    /// The serial number of the last time slice that this owner's queries got. The owner with the lowest number has
     /// waited longest and goes next.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)

@@ -14,8 +14,8 @@ final class QueryTopicReader {
     private let viewer: Principal?
     private let source: QuerySource
     private let guardian: QueryGuard
-    /// The query sees the messages after this cursor, up to the local sequence number `through`. This range does not
-    /// grow while the statement is being executed.
+    /// The query sees only a fixed range of messages while its statement is being executed. The range starts after the
+    /// cursor `base`, and ends at the local sequence number `through`.
     private var base = Cursor()
     private var through: UInt64
     /// The cursor up to which a live query has read.
@@ -130,8 +130,9 @@ final class QueryTopicReader {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // While the disk rejects writes, the log leaves out the records that it could not write, so the page can end
-        // before `through`. Lower `through` to match. Otherwise a live query could treat those records as already read.
+        // While the disk rejects writes, the log omits the unwritten records, so the page can end earlier than
+        // requested. Remember where it really ended. Otherwise a live query could treat the omitted records as already
+        // read.
         if page.through < through { self.through = min(self.through, page.through) }
         // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
         // reveal their number, so report 0.

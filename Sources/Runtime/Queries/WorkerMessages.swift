@@ -38,8 +38,8 @@ package struct ResultShape {
 package struct WorkerReport {
     enum State {
         case running
-        /// The statement has returned its last row. The worker waits, and executes the statement again if the node
-        /// answers.
+        /// The statement has returned its last row. The worker now waits until the node tells it to execute the
+        /// statement again.
         case passEnded
         /// The query has read more than this number of bytes.
         case readLimit(Int)
@@ -73,7 +73,7 @@ package struct BatchRequest {
     static let largestCount = 8_192
 
     enum Start {
-        /// Start at the first message that is visible to the current execution of the statement.
+        /// Start at the first message that this run of the query can see. A live query has several runs.
         case pass
         case oldest
         /// Start this many messages before the end of the topic.
@@ -236,8 +236,9 @@ extension ResultShape {
     private static let takenLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // Each column's `taken` set contains the previous column's set, so only the added names are encoded. The set grows
-    // at most once per topic. Key columns do not use it.
+    // A column's `taken` set holds the field names that earlier columns already use. So the set only grows from column
+    // to column, and it is enough to encode the added names. Names are added at most once per topic. Key columns do not
+    // use the set.
     fileprivate func encode(into writer: inout ByteWriter) {
         var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in

@@ -17,8 +17,8 @@ final class ScheduleRunner: Sendable {
     private let engine: Engine
     private let scheduler: Mutex<Scheduler>
     private let loop = Mutex<Task<Void, Never>?>(nil)
-    /// Parses the SQL of the schedules. A long statement takes tens of milliseconds, and many can be due at once, so
-    /// they must not be parsed on a thread that serves clients.
+    /// The queue on which the SQL of schedules is parsed. Parsing must not block a thread that serves clients: a long
+    /// statement takes tens of milliseconds, and many schedules can be due at once.
     private let parsingQueue = DispatchQueue(label: "roost.schedules")
 
     init(engine: Engine) {
@@ -84,7 +84,7 @@ final class ScheduleRunner: Sendable {
     private struct Plan {
         /// The topics that the action reads or publishes to, without duplicates.
         var topics: [String] = []
-        /// The parsed query; nil if the action is no query, or if its SQL is invalid.
+        /// The parsed query; nil if the action is not a query, or if its SQL is invalid.
         var statement: SQLStatement?
     }
 
@@ -124,8 +124,8 @@ final class ScheduleRunner: Sendable {
                     "schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(refusal.sentence)",
                 ])
         }
-        // If a topic was deleted and recreated while the schedule ran, it is unclear which version of the topic was
-        // used. Record its generation as 0 (unknown).
+        // If a topic was deleted and recreated while the schedule ran, the schedule may have used either the old or the
+        // new topic. In that case, report the topic's generation as 0 (unknown).
         let after = generations(of: plan.topics, for: firing.schedule)
         (outcome.topics, outcome.generations) = (plan.topics, zip(before, after).map { $0 == $1 ? $0 : 0 })
         await publishResult(firing, outcome, on: port)

@@ -62,8 +62,8 @@ package enum DeflateWindow: UInt8, Sendable, CaseIterable {
     case standard = 12
     /// 512 bytes, for clients that ask for a window below 4 KiB.
     ///
-    /// It also serves clients that ask for 256 bytes, a size that zlib does not support. That is safe because zlib
-    /// refers back at most 250 bytes with a 512-byte window (`MAX_DIST` in deflate.h).
+    /// Clients that ask for 256 bytes get this window too, because zlib does not support that size. This is safe: with
+    /// a 512-byte window, zlib never refers back more than 250 bytes (`MAX_DIST` in deflate.h).
     case narrow = 9
 
     /// Selects the largest window that the client allows. `bits` is the base-2 logarithm of the client's limit.

@@ -73,8 +73,8 @@ final class Inflater {
             default: isBroken = true
             }
             let count = room - Int(stream.pointee.avail_out)
-            // If zlib produced output and then failed, return the output now and throw on the next call. The caller
-            // then gets the same bytes however the network split the input.
+            // If zlib produced output and then failed, return the output now and throw on the next call. This way, the
+            // caller's result does not depend on how the network split the input.
             if count > 0 || (!isBroken && !isAtEnd) { return UnsafeRawBufferPointer(start: output, count: count) }
         }
     }
@@ -91,8 +91,8 @@ final class Inflater {
 
     /// Whether the input ends exactly at a deflate block boundary. If it does not, the message is truncated.
     var isComplete: Bool {
-        // zlib sets bit 7 (128) of `data_type` at a block boundary. The low bits count the unused bits in the last
-        // input byte. That count must be 0.
+        // zlib sets bit 7 (128) of `data_type` at a block boundary. Bits 0 to 5 say how much of the last input byte is
+        // unused, and must all be 0.
         inputCount == 0 || isAtEnd || stream.pointee.data_type & 0xBF == 128
     }
 }

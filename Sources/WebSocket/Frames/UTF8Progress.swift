@@ -4,7 +4,7 @@
 struct UTF8Progress {
     /// How many bytes of the current character are missing.
     private var missing: UInt8 = 0
-    /// The valid range for the character's next byte.
+    /// The character's next byte must be in `lowest...highest`.
     private var lowest: UInt8 = 0x80
     private var highest: UInt8 = 0xBF
 

@@ -10,13 +10,14 @@ package struct RequestFraming: Sendable {
         case head(RequestHead, count: Int)
         /// The number of bytes that belong to a body, or to an empty line between two requests.
         case pass(Int)
-        /// The number of bytes that belong to trailers: the header lines after the last chunk of a body.
+        /// The next bytes are trailers, which are header lines after the last chunk of a body. The value is the number
+        /// of bytes.
         case trailers(Int)
         /// More bytes are needed.
         case incomplete
         /// The final request on this connection has ended. The connection must not be reused (RFC 9112 §9.3).
         case finished
-        /// It is ambiguous where the request ends. All later calls return this value too.
+        /// The end of the request cannot be determined. All later calls also return `unclear`.
         case unclear
     }
 
@@ -27,8 +28,8 @@ package struct RequestFraming: Sendable {
         case unclear
     }
 
-    /// The error in the last request's request line or headers; `nil` if they are valid. Errors in a chunked body are
-    /// not reported here.
+    /// Why the head (request line and headers) of the last request is invalid; `nil` if it is valid. Errors in a
+    /// chunked body are not reported here.
     package private(set) var problem: RequestProblem?
 
     private let headLimit: Int
@@ -37,7 +38,7 @@ package struct RequestFraming: Sendable {
 
     /// Creates a parser for a new connection.
     ///
-    /// - Parameter headLimit: the size limit of a head in bytes.
+    /// - Parameter headLimit: the maximum size of the request line and headers together, in bytes.
     package init(headLimit: Int = RequestHead.defaultLimit) { self.headLimit = headLimit }
 
     /// Whether the next bytes belong to a body.

@@ -119,6 +119,6 @@ struct PacingOptions: ParsableArguments {
 
     var pacing: LoadPacing { rate.map(LoadPacing.rate) ?? .window(inFlight) }
 
-    /// A description of the publish rate or window, for the report.
+    /// Text for the report: either the publish rate, or the number of messages in flight.
     var words: String { rate.map { "\($0) a second" } ?? "\(inFlight) in flight" }
 }

@@ -40,7 +40,8 @@ struct ClientOptions: ParsableArguments {
         return addresses
     }
 
-    /// Returns the address at which clients connect to `member`. It uses TLS if the user's first address does.
+    /// Returns the address at which clients connect to `member`. If the first URL that the user gave uses TLS, returns
+    /// the member's TLS address.
     func address(of member: JSONView) throws(CommandFailure) -> ServerAddress {
         let first = try addresses()[0]
         let hostPort = member[first.isSecure ? "tlsListen" : "listen"]?.string

@@ -42,8 +42,8 @@ private struct CatchingUp {
     /// The minimum number of members to wait for. A node that has just started lists only itself as a member, so
     /// without this minimum the check could succeed too early.
     let fewest: Int
-    /// The position that every member must reach, for each replicated log. It is the highest position that any member
-    /// had synced when the check first reached them all, and it never changes afterwards.
+    /// For each replicated log, the position that every member must reach. It is set once, the first time that all
+    /// members answer, to the highest position that any of them has synced.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }
@@ -58,8 +58,8 @@ private struct CatchingUp {
                 guard state == "alive" else { return "\(name) is \(state)" }
                 let address = try client.address(of: member)
                 let rest = RESTClient(addresses: [address], token: client.bearer)
-                // A drained node reports "not ready", but it still replicates, so do not wait for it to become ready.
-                // Operators often drain a node before they stop it.
+                // Operators often drain a node (move its clients away) before they stop it. A drained node reports "not
+                // ready", but it still replicates. So treat it as ready.
                 if let reason = try await rest.unreadiness(), reason != OperatorDrain.reason {
                     return "\(name) is not ready: \(reason)"
                 }

@@ -69,8 +69,8 @@ struct SubscribeCommand: AsyncParsableCommand {
             // Print each message only once: if several filters match it, the subscription for the first filter prints
             // it.
             if others.contains(where: { topicMatches($0, event.topic) }) { continue }
-            // If `--count` has been reached, stop without acknowledging the message, so that another member of the
-            // queue group receives it.
+            // If `--count` messages have already been printed, stop. Do not acknowledge this message, so that another
+            // member of the queue group receives it.
             guard progress.write({ write(event) }) else { return }
             if ack { try await acknowledge(event, of: subscription) }
             if progress.isFinished { return }

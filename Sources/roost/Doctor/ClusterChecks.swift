@@ -226,7 +226,8 @@ extension ClusterChecks.Node {
                 return (NodeMetrics(text), begin, secondsSince1970())
             }
             node.metrics = metrics
-            // The member read its clock at some time between `begin` and `end`, which bounds the clock offset.
+            // The member read its clock at some time between `begin` and `end`. So the difference between the two
+            // clocks is known only as a range.
             node.lead = metrics.values("roost_clock_seconds").first.map { $0 - end...$0 - begin }
         } catch {
             node.failure = (error as? CommandFailure)?.sentence ?? "\(error)"

@@ -21,8 +21,8 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the sequence number of the latest change when the table was last compared with its topic.
-    /// Changes up to this number are already published.
+    /// For each table, the number of the last change that is covered by the latest comparison with the table's topic.
+    /// The feed does not need to publish changes up to this number.
     private var comparedThrough: [String: Int64] = [:]
     /// For each row, the sequence number up to which its changes are already published.
     ///
@@ -70,7 +70,8 @@ final class Feed {
             try await publish(ended.map { row(table.topic, $0, nil, newest) })
             count += ended.count
         }
-        // The comparison has published everything that changed before it began, so delete those change entries.
+        // The code above has published all changes up to `newest`, so their entries in the change table are no longer
+        // needed.
         try changes.deleteChanges(through: newest)
         comparedSchema = schema
         return count

@@ -8,7 +8,7 @@ struct ClusterActivity: Sendable {
     var topics: [Topic] = []
     /// Sorted by queued bytes, highest first.
     var connections: [Connection] = []
-    /// A note for the user about data that is hidden because they lack the permission to see it.
+    /// A note that tells the user which data they are not allowed to see.
     var note: String?
 
     struct Node: Sendable {
@@ -160,8 +160,8 @@ private struct NodeAnswer: Sendable {
     private(set) var connections: [ClusterActivity.Connection] = []
     private(set) var refusal: String?
 
-    /// - Parameter isFirst: whether this member supplied the member list. If the user gave only one address, this
-    ///   member is queried at that address instead of its advertised one.
+    /// - Parameter isFirst: whether `member` is the node that supplied the member list. If it is, and the user gave
+    ///   only one address, the requests go to that address. Otherwise they go to the address that `member` advertises.
     init(_ member: JSONView, _ client: ClientOptions, isFirst: Bool) async {
         let state = member["state"]?.string
         let isSingle = (try? client.addresses().count) == 1

@@ -2,12 +2,12 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes.
 ///
-/// A node makes a claim before it opens a consumer or cleans up after a failed node. Every acknowledged write is stored
-/// on a majority of the replicas, and any two majorities overlap. So the answers of a majority include the last
-/// acknowledged write.
+/// A node makes a claim before it opens a consumer or cleans up after a failed node. It needs answers from a majority
+/// of the nodes. Normally, every acknowledged write is also stored on a majority. Any two majorities overlap, so at
+/// least one answer contains the last acknowledged write.
 ///
-/// This guarantee does not hold if the cluster has more nodes than replicas. For example, if a write is on only 2 of 5
-/// nodes, the other 3 form a majority that has not seen it.
+/// This guarantee does not hold if the cluster has more nodes than the setting `replicas`. For example, with 5 nodes
+/// and `replicas: 3`, a write may be on only 2 nodes. The other 3 form a majority that has not seen it.
 struct ConsumerClaim {
     /// How often a claim retries the nodes that it could not reach.
     static let retry: Duration = .milliseconds(250)

@@ -1,28 +1,31 @@
 import Model
 
-/// Decides which connection holds each consumer, stores the consumers' records, and publishes their will messages. One
-/// event loop of each node runs the directory.
+/// Assigns each consumer to a connection. The directory also stores each consumer's saved state (its *record*), and
+/// publishes its MQTT will message. It runs on one event loop of each node.
 ///
 /// To open a consumer, node A asks all reachable nodes for the consumer's record (``ConsumerClaim``). If a connection
-/// on node B holds the consumer, node B first takes it away from that connection. Then it answers with the up-to-date
+/// on node B holds the consumer, node B first takes it away from that connection. Then B answers with the up-to-date
 /// record.
 ///
-/// A client that lacks the rights for a consumer (``ConsumerRights``) gets a separate consumer instead of an error.
-/// This lets an MQTT client keep its client id after it has lost some rights.
+/// If a client lacks the rights to open an existing consumer (``ConsumerRights``), it gets no error. Instead, it gets a
+/// separate consumer. This lets an MQTT client keep its client id after it has lost some rights.
 package struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// Opening a consumer raises the version number (*term*) of its record by at least this amount, but a cleanup
-    /// raises it by at most 1. The highest version wins, so opening a consumer overrides a concurrent cleanup.
+    /// Opening a consumer raises its record's version number (*term*) by at least this amount. Cleaning up after a
+    /// disconnected consumer raises the term by at most 1. The highest term wins. So if both happen at once, the
+    /// consumer stays open.
     private static let termStep: UInt64 = 256
-    /// How many inquiries from other nodes may wait for one consumer's record. Further inquiries are rejected at once.
+    /// The maximum number of waiting inquiries (questions from other nodes) about one consumer. Further inquiries are
+    /// rejected at once.
     private static let inquiryLimit = 64
-    /// A user cannot create stored consumers while paying off their ``WriteBudget`` debt would take longer than this.
+    /// A user who exceeds their ``WriteBudget`` goes into debt. If the debt would take longer than this to pay off, the
+    /// user cannot create stored consumers.
     ///
-    /// Creating a consumer is cheap, but closing it can write a large record. A close cannot be refused, so the limit
-    /// applies to creation.
+    /// Creating a consumer is cheap, but closing it can write a large record. The node cannot refuse to close a
+    /// consumer, so it refuses to create one instead.
     private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
@@ -33,8 +36,8 @@ package struct ConsumerDirectory {
     private var peers = Peers()
     private var holders: [ConsumerKey: Holder] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
-    /// Inquiries from other nodes that cannot be answered yet. They wait until the table `$consumers` is loaded and no
-    /// connection on this node holds the consumer.
+    /// Other nodes' inquiries about consumers. An inquiry waits here while the table `$consumers` is loading, or while
+    /// a connection on this node is using the consumer.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     /// For each group, the users who are currently connected as members.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
@@ -49,8 +52,8 @@ package struct ConsumerDirectory {
     private struct Holder {
         let address: ConsumerAddress
         let isAdmin: Bool
-        /// The consumer's latest record. A consumer that does not need to be stored has the status `ended` even while
-        /// it is open.
+        /// The consumer's latest record. If the consumer does not need to be stored, the record has the status `ended`,
+        /// even though the consumer is still open.
         var record: ConsumerRecord
     }
 
@@ -62,7 +65,7 @@ package struct ConsumerDirectory {
     }
 
     /// Returns the writes that the directory has made since the last call. Call this after each input to the directory.
-    /// Once a write is replicated, the caller must notify its `holder`.
+    /// Each write names a `holder`, which the caller must notify once the write is replicated.
     package mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
@@ -75,8 +78,8 @@ package struct ConsumerDirectory {
                 reviews.append(key, &turn)
                 continue
             }
-            // During a network partition, another node may have opened or closed the consumer. The connection on this
-            // node must then give the consumer up.
+            // During a network partition, another node may have opened or closed the consumer. In that case, take the
+            // consumer away from its connection on this node.
             if isSuperseded(holder) { turn.send(.evicted(holder.address.id), to: holder.address) }
         }
     }
@@ -112,12 +115,12 @@ package struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // The merge may have written a row. The shard picks up such writes when one of the directory's timers fires, so
-        // make a timer fire soon.
+        // The merge may have written a row. The shard checks for such writes whenever one of the directory's timers
+        // fires, so start a short timer.
         reviews.wakeSoon(&turn)
     }
 
-    /// Forgets all records, because an admin has deleted the table.
+    /// Forgets the records of all consumers, because an admin has deleted `$consumers`.
     mutating func tableDeleted() { table = ConsumerTable(settings: settings, ledger: ledger) }
 
     // MARK: Rights
@@ -125,8 +128,8 @@ package struct ConsumerDirectory {
     /// Updates a consumer's record after its connection has gained rights. If the connection has lost any right, the
     /// record stays unchanged, because the consumer's subscriptions may need that right.
     ///
-    /// Does nothing for a separate consumer (``ConsumerRights/separateKey(for:)``). All clients of such a consumer have
-    /// its original rights, so requiring more would lock them out.
+    /// Does nothing if the key comes from ``ConsumerRights/separateKey(for:)``. Such a key stands for one fixed set of
+    /// rights. If the record required more, other clients with that set would be locked out.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -139,8 +142,9 @@ package struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether a client must use a separate consumer instead of the one that it asked for. True if the client lacks the
-    /// rights for `record`, or if it already has a separate consumer.
+    /// Whether the client must be redirected from the consumer `key` to a separate consumer (see
+    /// `ConsumerRights.separateKey(for:)`). True if the client lacks the rights to open `record`, or if the separate
+    /// consumer already exists.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {
@@ -186,7 +190,8 @@ package struct ConsumerDirectory {
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // A request that will be redirected to another consumer is charged after the redirect.
+        // If the request will be redirected to another consumer, do not charge the budget now. That happens after the
+        // redirect.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -199,7 +204,8 @@ package struct ConsumerDirectory {
         return true
     }
 
-    /// Charges a user for a save. If the user is in debt, the consumer's next save must wait until the debt is paid.
+    /// Subtracts the size of the saved record from the user's ``WriteBudget``. If the budget is exceeded, the consumer
+    /// must wait before it saves again.
     private mutating func chargeSave(of holder: Holder, _ turn: inout Turn) {
         let (record, now) = (holder.record, turn.now.monotonic)
         guard record.size > WriteBudget.freeBytes, !record.key.isGroup else { return }
@@ -281,8 +287,8 @@ package struct ConsumerDirectory {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
-        // A node that has just started does not know all live nodes yet. It may therefore try to clean up a consumer
-        // that only looks abandoned.
+        // A node that has just started does not know all live nodes yet. It may think that a consumer is abandoned, and
+        // ask to clean it up. Refuse if the consumer is open here, or if the process that wrote its record still runs.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -297,7 +303,7 @@ package struct ConsumerDirectory {
 
     private func answer(_ inquiry: ConsumerMessage.Inquiry, about key: ConsumerKey, isTaken: Bool, _ turn: inout Turn) {
         var record = isTaken ? nil : table[key]
-        // The asking node may run an earlier build, which cannot read rights.
+        // The node that asks may run an older version of Roost, which does not understand the field `rights`.
         if inquiry.rights == nil { record?.rights = nil }
         turn.send(
             .answer(key, number: inquiry.number, from: ledger.origin, record, isTaken: isTaken),
@@ -320,8 +326,9 @@ package struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    /// Once no connection on this node holds the consumer, resumes the work that was waiting for it: inquiries from
-    /// other nodes, and this node's own attempt to open or clean up the consumer.
+    /// Resumes the work that was waiting for a consumer to become free. Answers inquiries from other nodes, and
+    /// continues this node's attempt to open or clean up the consumer. Does nothing while a connection on this node
+    /// holds the consumer.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
         for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
@@ -329,8 +336,8 @@ package struct ConsumerDirectory {
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
-        // A majority of the nodes is needed only to load or save the consumer's position. Other consumers can be opened
-        // even on the minority side of a network partition.
+        // Loading or saving the consumer's position needs a majority of the nodes. A consumer that does neither can be
+        // opened even on the minority side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
         guard hasMajority || !needsMajority else {
             guard claim.isOverdue(at: turn.now.monotonic) else { return }
@@ -424,8 +431,8 @@ package struct ConsumerDirectory {
         }
         guard let record = table[key], let time = nextDeadline(of: record, at: now) else { return }
         let writer = record.version.writer
-        // Normally, the node that wrote the record cleans it up. If that node has stopped or restarted since then, the
-        // live node with the lowest id does the cleanup.
+        // Normally, the node that wrote the record is responsible for the cleanup. If that node has stopped or
+        // restarted since then, the live node with the lowest id takes over.
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }
@@ -445,8 +452,8 @@ package struct ConsumerDirectory {
         usersOfGroups[group] != nil || table.isReferenced(group)
     }
 
-    /// Handles the deadlines (will message and expiry) of a consumer that no connection holds, and stores the updated
-    /// record.
+    /// Checks the deadlines of a consumer that has no connection. Publishes the consumer's will message if it is due,
+    /// and ends the consumer if it has expired. Then stores the updated record.
     private mutating func cleanUp(_ record: ConsumerRecord, _ turn: inout Turn) {
         var record = record
         if record.version.writer == ledger.origin {
@@ -463,8 +470,8 @@ package struct ConsumerDirectory {
         }
     }
 
-    /// Marks a consumer as having no connection. Publishes its will message if the will's delay has passed, and ends
-    /// the consumer if it has expired.
+    /// Marks a consumer as having no connection. Publishes the consumer's will (a message to send after it disconnects)
+    /// if that message is due. Ends the consumer if it has expired.
     private func applyDeadlines(to record: inout ConsumerRecord, at now: WallTime) throws(Refusal) {
         record.release(at: now)
         let absence = max(.zero, now - record.since)

@@ -4,7 +4,7 @@ import Model
 /// Identifies a consumer in the cluster. Names are compared as bytes, so that two Unicode spellings of the same text
 /// count as different names.
 package enum ConsumerKey: Hashable, Sendable {
-    /// A consumer that one connection holds at a time.
+    /// A consumer that belongs to only one connection at a time.
     case exclusive(user: [UInt8], name: [UInt8])
     /// The consumer that reads a filter on behalf of a group, and dispatches the messages to the group's members.
     case group(TopicFilter, name: [UInt8])
@@ -22,8 +22,8 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Orders the records of a consumer. `term` increases each time a connection opens the consumer, so a late write
-    /// from an earlier connection has no effect.
+    /// Decides which of a consumer's records is the newest. `term` increases each time a connection opens the consumer,
+    /// so a late write from an earlier connection has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -93,8 +93,8 @@ package struct StoredWill: Sendable {
     /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration
-    /// The generation of the topic that the client was permitted to publish to. The will is not published to a later
-    /// topic with the same name.
+    /// The topic's generation when the client's permission was checked. If the topic is deleted and created again, the
+    /// will message is not published.
     let generation: UInt32
 
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.

@@ -27,9 +27,10 @@ package struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// Always true if the client has all the rights of the consumer's last connection. Any other client needs
-    /// permission for all of the consumer's subscriptions and for its will message, and there must be at least one
-    /// subscription.
+    /// True if the client has all the rights that the consumer's last connection had. Otherwise, both of these must
+    /// hold:
+    /// - The consumer has at least one subscription.
+    /// - The client has permission for all of the consumer's subscriptions, and for the consumer's will message.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Older versions of Roost did not store rights in the record.
         guard let rights = record.rights, !includes(rights) else { return true }
@@ -47,12 +48,12 @@ package struct ConsumerRights: Equatable, Sendable {
             && allows(.write, record.will.map { [TopicFilter($0.draft.topic)] } ?? [])
     }
 
-    /// A client that may not open the consumer `key` gets a separate consumer instead. Returns the key of that
-    /// consumer, which is different for each set of rights.
+    /// Returns the key of the separate consumer that a client gets if it lacks the rights to open the consumer `key`.
+    /// Each set of rights results in a different key.
     ///
-    /// Returns nil if `key` is the key of a group or of a separate consumer.
+    /// Returns nil if `key` belongs to a group, or already belongs to a separate consumer.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
-        // This byte never occurs in UTF-8, so no client can choose the resulting name.
+        // This byte never occurs in UTF-8. So the name built below cannot equal a name that a client has chosen.
         let separator: UInt8 = 0xFF
         guard case .exclusive(let user, let name) = key, !name.contains(separator) else { return nil }
         return .exclusive(user: user, name: name + [separator] + base64URLEncode(sha256(encoded)).utf8.prefix(22))
@@ -71,7 +72,7 @@ extension ConsumerRights {
         encoded = writer.bytes
     }
 
-    /// Returns nil if the token has no claim, or if the bytes are damaged.
+    /// Decodes the token's `topics` claim. Returns nil if the token had no such claim, or if the bytes are damaged.
     private func claim() -> TopicNarrowing? {
         var reader = ByteReader(encoded)
         func filters() throws -> [TopicFilter] { try reader.listIndices().map { _ in try reader.topicFilter() } }
@@ -82,7 +83,8 @@ extension ConsumerRights {
 // MARK: Comparing
 
 extension TopicNarrowing {
-    /// The claim's filters for `read`, `write` or `consume`.
+    /// The filters of the topics on which a token's `topics` claim allows an action. The action must be `read`, `write`
+    /// or `consume`.
     fileprivate func filters(for action: AccessAction) -> [TopicFilter] {
         action == .read ? read : action == .write ? write : consume + write
     }

@@ -26,8 +26,8 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// The consumers that have changed since the last call of ``drainChangedKeys()``. Their groups are included,
-    /// because a group may have gained or lost a subscriber.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. The list also holds the groups of
+    /// these consumers, because a group may have gained or lost a subscriber.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {
@@ -51,7 +51,7 @@ struct ConsumerTable {
     /// The current record of a consumer.
     subscript(key: ConsumerKey) -> ConsumerRecord? { records[key]?.values.max { $0.version < $1.version } }
 
-    /// Whether a stored consumer has subscribed to a group.
+    /// Whether any stored consumer has a subscription to this group.
     func isReferenced(_ group: ConsumerKey) -> Bool { references[group] != nil }
 
     mutating func drainChangedKeys() -> [ConsumerKey] {
@@ -84,22 +84,23 @@ struct ConsumerTable {
     /// The earliest time at which this node may delete its copy of a consumer's record; nil if it has no copy or still
     /// needs it.
     ///
-    /// The record of an ended consumer is a tombstone, and must stay while any older record exists. It also stays for
-    /// at least `grace`, because an older record may still arrive from a peer.
+    /// When a consumer ends, its last record says so. The node keeps that record until all older records of the
+    /// consumer are gone. It always keeps the record for at least `grace`, because a peer may still send an older one.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
         return own.status == .ended && rows.count == 1 ? own.since + grace : nil
     }
 
-    /// Clears this node's row of a consumer. Returns false if the node cannot write at the moment.
+    /// Clears the table row in which this node stores a consumer's record. Returns false if the node cannot write at
+    /// the moment.
     mutating func clear(_ key: ConsumerKey) -> Bool {
         guard let row = ownRow(of: key), case .failure = write(nil, to: row) else { return true }
         return false
     }
 
-    /// Returns this node's row for a consumer. If a crash has left two rows, returns the older one, so that it is
-    /// overwritten or cleared first.
+    /// Returns this node's row for a consumer. A crash can leave two such rows. In that case, returns the older one,
+    /// which should be overwritten or cleared first.
     private func ownRow(of key: ConsumerKey) -> String? {
         records[key]?.filter { $0.key.hasPrefix(ownPrefix) }.min { $0.value.version < $1.value.version }?.key
     }
@@ -122,7 +123,7 @@ struct ConsumerTable {
 
     // MARK: Merging
 
-    /// Applies the newest version of a row. The version comes from another node, or from this node before its last
+    /// Applies the newest value of a row. Either another node wrote the value, or this node wrote it before its last
     /// restart.
     mutating func merge(row: String, value: [UInt8]) {
         // A peer can send back a version that this node wrote before a crash and then lost. That old version must not

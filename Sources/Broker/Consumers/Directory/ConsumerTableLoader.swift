@@ -26,7 +26,8 @@ struct ConsumerTableLoader {
         if page.more { readNext(topics, &turn) } else { markFinished() }
     }
 
-    /// Notes a version of a row. Returns whether it is newer than all versions before it.
+    /// Returns whether `record` is the newest version of the row seen so far. If so, remembers it for later
+    /// comparisons.
     mutating func isNewest(_ record: Record, of row: String) -> Bool {
         if isFinished { return true }
         guard let rank = RowHead(record)?.rank, ranks[row].map({ $0 < rank }) ?? true else { return false }

@@ -1,12 +1,12 @@
 import Model
 
-/// The consumers that the directory must check for cleanup, now or later. A failed node can leave many consumers
-/// behind, so the checks are spread over several iterations of the event loop.
+/// The consumers that may need to be cleaned up. The directory checks them now or at a later time. A failed node can
+/// leave many consumers behind, so the checks are spread over several iterations of the event loop.
 package struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
-    /// Cleanups after a failed node wait while at least this many ``ConsumerClaim``s are running. They are retried
-    /// after 1 s.
+    /// Limits how fast the consumers of a failed node are cleaned up. If at least this many ``ConsumerClaim``s are
+    /// running, the next cleanup is postponed by 1 s.
     private static let claimLimit = 4_096
 
     private var due = ArrivalList<ConsumerKey>()
@@ -39,12 +39,12 @@ package struct ReviewQueue {
         return keys
     }
 
-    /// Postpones the cleanup of consumers that stopped nodes have left behind. This gives the nodes time to agree on
-    /// which nodes are alive.
+    /// Postpones the cleanup of consumers whose node has stopped. This gives the cluster time to agree on which nodes
+    /// are alive.
     mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
 
-    /// Whether this node may now clean up a consumer whose node has stopped or restarted. If not, schedules another
-    /// review.
+    /// Whether this node may now clean up a consumer that was left behind when a node stopped or restarted. If it may
+    /// not, schedules another review of the consumer.
     mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
         let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
         if delay > .zero { schedule(key, after: delay, &turn) }

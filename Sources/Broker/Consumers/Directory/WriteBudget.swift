@@ -6,12 +6,13 @@ import Model
 /// Each user has a token bucket of bytes. A write is charged even if the bucket is empty. The user is then in *debt*,
 /// and the caller slows the user down.
 package struct WriteBudget {
-    /// The first `freeBytes` bytes of each record are not charged, so ordinary consumers are never slowed down.
+    /// The first 4 KiB of each record do not count towards the rate limit, so ordinary consumers are never slowed down.
     static let freeBytes = 4_096
     private static let bytesPerSecond = 4 << 20
-    /// The capacity of a bucket, expressed as the time that an empty bucket needs to fill.
+    /// How long an empty token bucket takes to refill completely.
     private static let burst: Duration = .seconds(4)
-    /// Full buckets are not removed from memory until there are at least this many buckets.
+    /// A bucket that has refilled completely is no longer needed. Such buckets are removed only when the total number
+    /// of buckets is at least this large.
     private static let cleanupMinimum = 64
 
     /// When each user's bucket will be full again.
@@ -20,7 +21,7 @@ package struct WriteBudget {
 
     package init() {}
 
-    /// How long it takes until a user's debt is paid off; zero if there is none.
+    /// How long a user must wait to be within the rate limit again; zero if the user is within the limit now.
     package func debt(of user: String, at now: MonotonicTime) -> Duration {
         fullAt[user].map { max(.zero, $0 - now - Self.burst) } ?? .zero
     }

@@ -7,8 +7,8 @@ struct ConsumerGroups {
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// For each member on this loop: its group, and the time when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// Members that have just joined on this event loop and already count towards the member limit. A member stays here
-    /// until the loop receives its own broadcast of the join.
+    /// Members that have just joined on this event loop. They already count towards the member limit. Each join is
+    /// broadcast to all loops, and the member stays here until that broadcast reaches this loop.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
     /// The groups in which each user has members. The members in `joining` count too.
@@ -73,26 +73,28 @@ struct ConsumerGroups {
     }
 }
 
-/// The consumers that share the messages of a filter.
+/// A group of consumers that subscribe to the same filter and divide its messages among themselves.
 ///
-/// The event loop of the oldest member runs the group's *dispatcher*. The dispatcher is a stored consumer without a
-/// connection. It reads messages, saves its progress and moves between nodes like any other consumer.
+/// The group's *dispatcher* reads the messages and hands them to the members. It runs on the event loop of the oldest
+/// member. The dispatcher is itself a consumer, but has no connection. Like other stored consumers, it saves its
+/// progress and can move between nodes.
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
     private(set) var counts = AnnouncementCounts<String>()
-    /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
+    /// Balances messages across the members. Members on this node get no preference over those on other nodes.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The topics that are waiting for a member to have room, indexed by ``SharingMember/rights``. When a member has
-    /// room again, its rights lead to the topics that it may consume. A topic can appear under several keys.
+    /// The topics whose messages are waiting because the members are busy. The key is a member's
+    /// ``SharingMember/rights``, and the value lists the waiting topics that such a member may consume. A topic can
+    /// appear under several keys.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// Waiting topics that are also retried on a timer. The index ``waiting`` has at most ``awaitedRights`` entries for
-    /// each topic, so it can miss a member that has room for the topic's messages.
+    /// The waiting topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys. Without
+    /// the timer, the group might not notice when a member with another key has room for the topic's messages.
     private var polled = ArrivalList<TopicName>()
-    /// The dispatcher, if this loop runs it.
+    /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
-    /// Whether the dispatcher runs on this event loop and its starting position has been replicated.
+    /// True once the dispatcher runs on this event loop and the group's starting position has been replicated.
     private var isStarted = false
     /// Whether this loop has closed the dispatcher to save memory. See ``GroupMemory``.
     private(set) var isSuspended = false
@@ -164,8 +166,8 @@ struct ConsumerGroup {
         avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool
     ) -> (name: String, member: SharingMember)? {
         loads.avoid(nodes)
-        // The load balancer tries only a limited number of members. If none of them has permission for the topic,
-        // search all members.
+        // The load balancer tries only a few members. If it finds nobody who may read the topic, search the whole
+        // group.
         var tried = 0
         var name = loads.choose {
             tried += 1
@@ -185,7 +187,7 @@ struct ConsumerGroup {
 
     mutating func unassign(from name: String) { loads.edit(name) { $0.load = max(0, $0.load - 1) } }
 
-    /// Gives a member no messages until ``endPauses()``.
+    /// Stops sending messages to a member until ``endPauses()`` is called.
     mutating func pause(_ name: String) {
         paused.append(name)
         loads.edit(name) { $0.isPaused = true }
@@ -198,7 +200,8 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// The maximum number of entries for one topic in ``waiting``. Members with equal rights share one entry.
+    /// The maximum number of entries for one topic in ``waiting``. Members that have the same permissions share one
+    /// entry.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
@@ -208,7 +211,7 @@ struct ConsumerGroup {
         members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
-    /// Puts a topic on hold until a member that may consume it has room.
+    /// Puts a topic on hold. The hold ends when an allowed member has room for a message.
     ///
     /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {
@@ -230,8 +233,8 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Removes and returns the waiting topics for which a member now has room. Members with equal rights get at most
-    /// one topic between them per call.
+    /// Finds topics whose messages were waiting for a member with room, and can now be delivered. Removes these topics
+    /// from `waiting` and returns them. Each call picks at most one topic for each set of member rights.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

@@ -1,30 +1,31 @@
 import DequeModule
 import Model
 
-/// An event loop's queue for the messages between the dispatchers of consumer groups and their members.
+/// An event loop's queue for the internal messages that the dispatcher of a consumer group exchanges with the group's
+/// members.
 ///
 /// Processing one of these messages can add another to the queue, so the loop pauses regularly. Without pauses, the
 /// loop would not check its sockets until all groups had delivered their backlogs.
 ///
-/// A full inbox loses no published message, because a dispatcher keeps each delivery until a member has completed it.
+/// If the inbox is full, no published data is lost. The dispatcher keeps each delivery until a member has completed it.
 package struct GroupInbox {
     /// What the inbox has done with a message.
     package enum Outcome {
         case queued
-        /// The message was for a member, and the inbox has no room for it. The caller must send `answer` to the
-        /// dispatcher, which then tries again after a short pause.
+        /// The inbox has no room for this delivery to a member. The caller must send `answer` to the dispatcher. The
+        /// dispatcher then retries the delivery after a short pause.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)
-        /// The message was a member's answer, and the inbox has no room for it. The dispatcher gets no answer, so it
+        /// The inbox has no room for a member's answer to a delivery. The dispatcher never gets that answer, so it
         /// repeats the delivery after the ack timeout.
         case dropped
     }
 
-    /// The maximum number of messages. Messages to members are declined once the inbox is half full, so that there is
-    /// room for the members' answers.
+    /// The maximum number of messages in the inbox. A half-full inbox accepts no more messages for members. The other
+    /// half is reserved for the members' answers.
     private let countLimit: Int
-    /// Messages to members are declined once the payloads in the inbox add up to this many bytes.
+    /// When the payloads in the inbox reach this many bytes, the inbox accepts no more messages for members.
     private let byteLimit: Int
-    /// How many messages the loop processes between two pauses, at most.
+    /// The maximum number of messages that the event loop takes from this inbox before it turns to other work.
     private let portion: Int
     private var messages = Deque<PeerMessage>()
     private var bytes = 0

@@ -5,7 +5,7 @@
 struct GroupMemory {
     /// Amounts of memory, in bytes.
     struct Usage: AdditiveArithmetic {
-        /// The memory for the dispatchers' read positions (cursors) in topics.
+        /// The bytes that dispatchers use to remember how far they have read in each topic.
         var positions = 0
         /// The memory for the messages that are waiting or in flight.
         var messages = 0
@@ -23,9 +23,9 @@ struct GroupMemory {
 
     /// The approximate size of a dispatcher's read position (cursor) in one topic, in bytes.
     static let positionBytes = 256
-    /// Small groups are never closed to save memory. A group is small if its read positions use at most 1/256 of the
-    /// user's limit. A user has fewer than 256 groups (``ConsumerLimits/groupsPerUser``), so small groups alone cannot
-    /// exceed the limit.
+    /// A group is *small* if its read positions use at most 1/256 of the user's memory limit. The node frees memory by
+    /// closing groups, but it never closes a small one. A user has fewer than 256 groups
+    /// (``ConsumerLimits/groupsPerUser``), so small groups alone cannot exceed the limit.
     private static let smallGroupDivisor = 256
 
     /// Each dispatcher's memory use, and the user who is charged for it (nil if no limit applies).
@@ -35,8 +35,8 @@ struct GroupMemory {
     /// The memory of all users together.
     var total: Usage { users.values.reduce(.zero, +) }
 
-    /// Charges a dispatcher's memory to the user among `candidates` who has the most room. If there are no candidates,
-    /// nobody is charged.
+    /// Chooses which user's memory limit a dispatcher counts against. Picks the user in `candidates` who has the most
+    /// room left, or nobody if `candidates` is empty.
     mutating func assign(_ id: ConsumerID, toOneOf candidates: [String], limit: Usage) {
         let usage = remove(id)
         func rank(_ user: String) -> (Int, Int, String) {
@@ -64,16 +64,17 @@ struct GroupMemory {
 
     func hasRoomForPositions(_ user: String, limit: Usage) -> Bool { users[user]?.positions ?? 0 < limit.positions }
 
-    /// Whether a dispatcher must free its messages.
+    /// Whether the messages of this dispatcher's user take more memory than `limit` allows. If so, the dispatcher must
+    /// remove its messages from memory.
     func exceedsMessages(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let user = dispatchers[id]?.user else { return false }
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close because its user has too much memory in read positions.
+    /// Whether a dispatcher must close because its user has reached the memory limit for storing read positions.
     ///
-    /// The dispatcher's own positions do not count. Otherwise, closing it could bring the user below the limit, and it
-    /// would reopen at once.
+    /// Only the user's other dispatchers count. If this one counted too, closing it could bring the user below the
+    /// limit, and it would reopen at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

@@ -27,7 +27,8 @@ final class GroupMemoryLimiter {
         return group.counts.userNames
     }
 
-    /// Chooses the user to whom a dispatcher's memory is charged.
+    /// Chooses which user's limit a consumer group's memory counts against. `dispatcher` is the consumer that hands out
+    /// the group's messages.
     func assignMemory(of dispatcher: Consumer) {
         let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
         consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
@@ -44,7 +45,7 @@ final class GroupMemoryLimiter {
             dispatcher.window.unloadMessages()
             consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
         }
-        // The caller still uses the dispatcher, so let a timer close it.
+        // Do not close the dispatcher here, because the caller is still using it. Set a timer that closes it.
         if exceedsPositions(dispatcher) { turn.schedule(.consumerGroup(dispatcher.key), at: turn.now.monotonic) }
     }
 
@@ -52,8 +53,8 @@ final class GroupMemoryLimiter {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Whether a group that was closed to save memory must stay closed. It must while all of its users are at their
-    /// memory limit for read positions.
+    /// Whether a group that was closed to save memory must stay closed. The group stays closed until one of its users
+    /// has room for more read positions.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
         let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)

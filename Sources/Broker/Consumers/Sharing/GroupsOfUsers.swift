@@ -33,8 +33,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Returns an upper bound on the number of `patterns` that can match the same topic. Only topics that match
-        /// this filter are considered.
+        /// Estimates how many of `patterns` can match a single topic, if that topic also matches `self`. The estimate
+        /// may be too high, but is never too low.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -52,8 +52,8 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // Also check the user's existing wildcard groups. If the new group pushed one of them over the limit, its
-        // members could not rejoin after reconnecting.
+        // The new group may also push one of the user's wildcard groups over the limit on overlapping groups. Check
+        // those too, or their members could not rejoin after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

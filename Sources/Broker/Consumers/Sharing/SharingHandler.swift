@@ -99,15 +99,15 @@ final class SharingHandler {
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
             let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
-            // The topic may have been deleted and created again before this loop heard of it. The permission check
-            // above then applied to the old topic.
+            // The message may belong to a newer topic with the same name, which this loop does not know yet. In that
+            // case, the line above checked the permissions of the wrong topic.
             context.topics[topic].definition.generation >= message.generation,
-            // After each timeout, the group assigns an unacknowledged message again. Without this limit, the copies
-            // would pile up in a member that has stopped acknowledging.
+            // Limit the number of messages assigned to this member. The group assigns an unacknowledged message again
+            // after each timeout, so copies would pile up in a member that has stopped acknowledging.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
-        // Groups must not deliver table rows, but an older node may still assign one. Report the row as completed, so
-        // that it is not assigned again.
+        // Groups must not deliver table rows, but an older node may still assign a row to this member. Tell that node
+        // that the row is completed, so that it does not try again.
         guard message.row == nil else {
             return turn.send(.returned(assignment, isCompleted: true), to: assignment.dispatcher)
         }

@@ -1,16 +1,16 @@
-/// Decides how many deliveries each user in a group may have in flight.
+/// Decides how many unacknowledged deliveries each user in a group may have.
 ///
-/// Every user is guaranteed a few deliveries, so users who never acknowledge cannot block the others. Beyond that
-/// minimum, all users compete for room in the group's window.
+/// The group has a total limit (its window), which all users share. But every user may have a few deliveries even when
+/// the window is full. So users who never acknowledge cannot block the others.
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
-    /// The minimum share of each user. A user who is below both numbers gets another delivery even if the window is
-    /// full.
+    /// The minimum share of each user. A user with fewer deliveries and fewer bytes than this always gets another
+    /// delivery, even if the group has reached its total limit.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
-    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics, so each user
-    /// may take only half of the room that the others leave free.
+    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics. So one user
+    /// may fill only half of the space that the other users leave in the group's window.
     private let isWildcard: Bool
     private var users: [String: Share] = [:]
     private(set) var count = 0

@@ -21,8 +21,7 @@ package struct Challenges: Sendable {
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When to ping the current owner of the node id again. After the last ping, this is the deadline for its
-        /// answer.
+        /// When to send the next ping to `incumbent`. After the last ping, this is the deadline for the answer.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
@@ -33,7 +32,7 @@ package struct Challenges: Sendable {
     package enum Step: Equatable {
         /// Ping the process that currently owns the disputed node id.
         case ping(Member, number: UInt32)
-        /// Give the node id to the new process, because its current owner has not answered.
+        /// Give the node id to the new process, because the process that owns the id has not answered.
         case accept(ProcessAddress, inPlaceOf: Member)
     }
 

@@ -23,8 +23,8 @@ package struct GossipQueue: Sendable {
         entries.sorted { ($0.transmissions, $0.node) < ($1.transmissions, $1.node) }.map(\.node)
     }
 
-    /// Adds a member whose record must be gossiped. If the member is already in the queue, resets its number of
-    /// transmissions to 0.
+    /// Queues a member, so that its state is gossiped to the other nodes. If the member is already in the queue, its
+    /// count of transmissions starts again at 0.
     package mutating func enqueue(_ node: NodeID) {
         if let index = entries.firstIndex(where: { $0.node == node }) {
             entries[index].transmissions = 0

@@ -32,11 +32,11 @@ package struct Prober: Sendable {
         let number: UInt32
         /// When to ask other members to ping the target too. It becomes nil when they are asked or the target answers.
         var relaysAt: MonotonicTime?
-        /// When the probe fails if there is no answer.
+        /// The deadline for an answer. After this time, the probe has failed.
         var endsAt: MonotonicTime
         /// The members that were asked to ping the target too.
         var relays: [NodeID] = []
-        /// The members that pinged the target for this node and reported no answer.
+        /// The members that pinged the target for this node, and reported that the target did not answer.
         var nacks: [NodeID] = []
         /// Whether the target has answered.
         var isAcknowledged = false
@@ -136,7 +136,8 @@ package struct Prober: Sendable {
 
 /// A score that rises when this node sees signs of its own slowness (Lifeguard §4.1, local health multiplier).
 ///
-/// A score of 0 means healthy. With each point, the node waits one more probe interval for a probed member to answer.
+/// The higher the score, the longer the node waits for other members to answer its probes. A healthy node has a score
+/// of 0. At a score of 1 it waits twice as long, at 2 three times as long, and so on.
 package struct LocalHealth: Sendable {
     /// The score ranges from 0 (healthy) to `maximum`.
     package private(set) var score = 0

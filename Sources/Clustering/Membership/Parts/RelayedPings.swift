@@ -19,7 +19,8 @@ package struct RelayedPings: Sendable {
         package fileprivate(set) var endsAt: MonotonicTime
     }
 
-    /// The maximum number of pings. At the limit, a new ping replaces the oldest.
+    /// The maximum number of pings that this node tracks for other members. At the limit, a new ping replaces the
+    /// oldest.
     package static let maximumCount = 256
 
     private var pings = Deque<Ping>()
@@ -48,8 +49,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have just timed out, and discards the expired ones. For each returned ping, the caller
-    /// must tell the requesting member that there was no answer.
+    /// Returns the pings that have just reached `nackAt` without an answer. For each of them, the caller must tell the
+    /// member that requested the ping. Also discards the pings that have reached `endsAt`.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

@@ -48,8 +48,8 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
-    /// Whether any seed address may belong to another node that is not in the member list. Dead members count as being
-    /// in the list.
+    /// Whether a seed address may belong to an unknown node. This node is known, and so is every node in `members`,
+    /// even a dead one.
     package func hasUnknown(members: MemberList) -> Bool {
         seeds.contains { seed in
             guard let met = seed.met else { return !members.members.contains { $0.gossip == seed.hostPort } }

@@ -52,7 +52,7 @@ package struct Suspicions: Sendable {
         return due
     }
 
-    /// Postpones all timers by `stall`, the time for which this process was paused.
+    /// Postpones all timers after this process was paused. `stall` is the length of the pause.
     package mutating func postpone(by stall: Duration) {
         for index in suspicions.indices { suspicions[index].postpone(by: stall) }
     }
@@ -93,7 +93,7 @@ package struct Suspicion: Sendable {
         _ = add(accusers)
     }
 
-    /// Adds members that share the suspicion. Returns whether any of them is new.
+    /// Records that these nodes also suspect the member. Returns whether any node was added.
     package mutating func add(_ others: [NodeID]) -> Bool {
         var added = false
         for accuser in others where accusers.count < MemberUpdate.maximumAccusers && !accusers.contains(accuser) {

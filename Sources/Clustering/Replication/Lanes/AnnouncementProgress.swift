@@ -167,9 +167,9 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// If this item updates the list of clients present in topics, the new version of that list. Otherwise nil.
+    /// The version that the sender's presence list has after this item; nil for items that are not about presence.
     ///
-    /// When a list is split over several items, only the last one has a version.
+    /// A complete list can be split over several items. The result is then nil for all but the last item.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

@@ -2,15 +2,15 @@ import Model
 
 /// The changes to a peer's subscription filters that this node has received but not applied yet.
 ///
-/// When the peer subscribes to a topic, this node must tell it the topic's latest offset. For a wildcard filter, that
-/// requires a scan of all memory topics. The scan runs in small steps, so that it does not block other work. Changes
-/// that arrive during a scan are merged and handled by the next scan.
+/// When the peer subscribes to a topic, this node must send the topic's latest offset to the peer. If the filter has a
+/// wildcard, this node must scan all memory topics to find those that match. The scan runs in small steps, so that it
+/// does not block other work. Changes that arrive meanwhile are merged, and wait for the next scan.
 ///
-/// A change takes effect when its scan ends. To the peer, the wait looks like an ordinary network delay.
+/// A change takes effect only after the scan. To the peer, this wait looks like an ordinary network delay.
 package struct InterestUpdates {
     private var scan: Scan?
-    /// The filter changes that arrived since the last scan started, merged into one. Repeated changes do not make it
-    /// grow, because removing a filter cancels an earlier addition.
+    /// All filter changes that arrived since the last scan started, merged into one change. If the peer adds a filter
+    /// and then removes it, the two cancel out. So repeating this does not use more and more memory.
     private var waiting: Change?
     /// How many more topics the scan may check before it must pause for other work.
     private var allowance = 0
@@ -26,7 +26,8 @@ package struct InterestUpdates {
 
     private struct Scan {
         let change: Change
-        /// The filters to search for; nil if the change adds no wildcard, so that no search is needed.
+        /// The filters to compare with each topic. Nil if the change adds no wildcard, because the scan is then
+        /// unnecessary.
         let filters: FilterTree<Void>?
         /// The number of the last topic that was checked.
         var position: UInt64 = 0
@@ -71,8 +72,8 @@ package struct InterestUpdates {
         waiting = change
     }
 
-    /// Continues to search for the topics that match the peer's new filters. When the search is complete, applies the
-    /// filter change to `interest`.
+    /// Runs the next step of the search for topics that match the peer's new filters. After the last step, this method
+    /// updates `interest` with the changed filters.
     ///
     /// - Returns: the topics that this node now starts to forward; nil if no change was applied.
     package mutating func advance(
@@ -95,8 +96,9 @@ package struct InterestUpdates {
             }
             allowance -= 1
             current.position = topic.number
-            // Skip topics that the peer already subscribes to, because their messages may still be in flight. If the
-            // peer learned the latest offset first, it would consider those messages lost.
+            // The peer will be told the latest offset of each topic in `found`. Leave out topics that it already
+            // subscribes to, because their messages may still be on their way. If the offset arrived before those
+            // messages, the peer would consider them lost.
             if filters.hasMatch(for: topic.name), !interest.wants(topic.name) { current.found.append(topic.name) }
         }
         let change = current.change

@@ -27,8 +27,8 @@ struct Lane {
     var epoch: Epoch?
     /// Whether the membership protocol considers the peer alive.
     var isReachable = true
-    /// Whether frames currently fail to get through in one or both directions. A silent peer may still count as alive,
-    /// because liveness is decided by gossip and not by this connection.
+    /// Whether this connection currently fails to carry frames, in one or both directions. The peer may still count as
+    /// alive, because the membership protocol decides that separately.
     var isSilent = false
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
@@ -68,8 +68,8 @@ struct Lane {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
-    /// Whether to reconnect to the peer because nothing has got through in one direction for `interval`. Attempts are
-    /// at least `interval` apart.
+    /// Whether to reconnect to the peer. That is needed when one direction of the connection has been silent for
+    /// `interval`. Two attempts to reconnect are at least `interval` apart.
     func needsConnection(after interval: Duration, at now: MonotonicTime) -> Bool {
         isReachable && now - lastReconnect >= interval && silence(at: now) >= interval
     }
@@ -79,8 +79,8 @@ struct Lane {
 
     /// Returns whether a heartbeat is due, and if so, marks it as sent.
     ///
-    /// Heartbeats are sent even on a busy connection, because they carry information that other frames do not. The peer
-    /// uses it to find out which announcements and records this node is missing.
+    /// Heartbeats are sent even on a busy connection. The peer needs them to find out which announcements and records
+    /// this node is missing. Other frames do not carry that information.
     mutating func markPulseSentIfDue(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -99,18 +99,20 @@ struct Lane {
         if frame.credit > 0 { lastCredit = now }
     }
 
-    /// The peer has reported which versions of this node's announcements it has. Checks whether any must be sent again.
+    /// Checks whether the peer has missed any of this node's announcements, which must then be sent again. `interest`
+    /// and `presence` are the latest versions that the peer says it has received.
     mutating func compareAnnouncements(
         interest: UInt64, presence: UInt64?, interval: Duration, at now: MonotonicTime
     ) {
         told.compare(interest: interest, presence: presence, in: window, interval: interval, at: now)
     }
 
-    /// Records how far this node has synced to disk, so that the peer's frames can be acknowledged as durable.
+    /// Tells the lane which records this node has synced to disk. The lane can then acknowledge the peer's frames as
+    /// durable.
     ///
     /// - Parameters:
-    ///   - sequence: the synced position in the local log.
-    ///   - vector: the synced position for each writer's records.
+    ///   - sequence: the local sequence number of the last synced record.
+    ///   - vector: for each writer, the position of its last synced record.
     mutating func synced(through sequence: UInt64, _ vector: VersionVector) {
         let run = self.run
         inbound.synced(through: sequence) { slot in run.map { vector[$0, slot] } ?? .max }
@@ -155,15 +157,15 @@ struct Lane {
 
     // MARK: Sending
 
-    /// Queues items that are sent before records.
+    /// Queues control items. The lane sends them before any records.
     mutating func append(_ items: [LaneItem]) {
         if !items.isEmpty { control += items }
     }
 
-    /// Queues an item that is sent before records.
+    /// Queues a control item. The lane sends control items first, and records afterwards.
     mutating func append(_ item: LaneItem) { control.append(item) }
 
-    /// Queues the start of a session, unless one is queued already.
+    /// Queues the control messages that start a session with the peer, unless they are already queued.
     mutating func append(start vector: VersionVector, epoch: Epoch) {
         guard !control.contains(where: \.isStart) else { return }
         control += LaneItem.start(vector, epoch: epoch, to: peer)
@@ -174,8 +176,8 @@ struct Lane {
     /// While the queue is full:
     ///
     /// - This node requests no records from the peer.
-    /// - This node cannot confirm changes to the peer's subscription filters. If a change arrives, it drops its copy of
-    ///   the filters, and the peer resends all of them later.
+    /// - This node cannot confirm changes to the peer's subscription filters. If a change arrives, this node drops its
+    ///   copy of the filters, and the peer resends all of them later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -198,8 +200,8 @@ struct Lane {
             taken += 1
         }
         if taken > 0 { control.removeFirst(taken) }
-        // Messages between event loops normally go before records. If they filled the previous frame, records go first
-        // this time, so that a flood of messages cannot stop replication.
+        // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
+        // the whole previous frame, start with the records. Otherwise a flood of peer messages could stop replication.
         let recordsGoFirst = isFilledByPeerMessages
         isFilledByPeerMessages = false
         if !recordsGoFirst, !body.isFull {
@@ -231,7 +233,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Takes back the messages that the peer has not acknowledged, oldest first, so that they can be returned to their
-    /// senders. Leaves those whose ``ReturnPolicy`` forbids this.
+    /// Removes the messages that the peer has not acknowledged, oldest first, so that they can be returned to their
+    /// senders. A message stays queued if its ``ReturnPolicy`` does not allow returning it.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -21,8 +21,8 @@ package struct LaneWatch {
 
     /// Records whether the lane (the connection) to a living peer works.
     ///
-    /// - Returns: `down` the first time that an outage is found to have lasted for `limit`, and `up` when that outage
-    ///   ends. Otherwise nil.
+    /// - Returns: `down` once per outage, when the outage has lasted for `limit`. After that, `up` when the lane works
+    ///   again. Otherwise nil.
     package mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
         guard !isUp else { return outages.removeValue(forKey: peer)?.isReported == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)

@@ -12,7 +12,7 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Whether the peer has announced this very filter.
+    /// Whether the peer has announced exactly this filter.
     package func contains(_ filter: TopicFilter) -> Bool { wanted[filter] != nil }
 
     /// Changes the filters from version `base` to `version`. If `base` is 0, `added` replaces all filters. Otherwise

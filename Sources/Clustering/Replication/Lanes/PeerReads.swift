@@ -5,9 +5,9 @@ import Model
 ///
 /// There are three kinds, and at most one read of each kind runs at a time:
 ///
-/// - A pull asks for records that another process wrote.
-/// - A fetch asks for messages of a memory topic.
-/// - A repair asks for records that the peer has lost.
+/// - A *pull* asks for records written by another node, or by this node before a restart.
+/// - A *fetch* asks for messages of a memory topic.
+/// - A *repair* asks for records that the peer has lost.
 package struct PeerReads {
     private var pulls = Deque<Pull>()
     private var fetch: Fetch?
@@ -103,8 +103,10 @@ package struct PeerReads {
         return items + [.fetched(chunk.memoryPartition)]
     }
 
-    /// Converts records that were read from the log to items for the peer. `origin` is the process that wrote the
-    /// records. Returns nil if the peer is not currently requesting the records of that process.
+    /// Converts a chunk of the log to items that answer the peer's current request for records.
+    ///
+    /// - Parameter origin: the process that wrote the records in `chunk`.
+    /// - Returns: nil if the peer has no request, or its current request is for another origin.
     package mutating func makeItems(_ chunk: JournalChunk, of origin: Origin) -> [LaneItem]? {
         guard pulls.first?.origin == origin else { return nil }
         let items = chunk.items(beyond: &pulls[0].after)
@@ -117,8 +119,8 @@ package struct PeerReads {
         return items + [.pulled(origin)]
     }
 
-    /// Converts a chunk of the log to items that answer the peer's request for lost records. Returns nil if no log read
-    /// is running for such a request.
+    /// The peer has asked for records that it lost. This method picks those records from a chunk of the log, and
+    /// returns the items to send. Returns nil if this node is not reading the log for such a request.
     package mutating func makeRepairItems(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
             // This chunk was read for an old request, and the peer has sent a new request since then. Ignore the chunk:
@@ -138,7 +140,7 @@ package struct PeerReads {
         return items + [.repaired(repair.run)]
     }
 
-    /// Notes that a read for a pull has failed. The read will be retried.
+    /// Notes that this node failed to read the records that the peer asked for. The read will be retried.
     package mutating func pullFailed(_ origin: Origin) {
         if pulls.first?.origin == origin { pulls[0].isReading = false }
     }

@@ -6,9 +6,10 @@ import Model
 /// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
 /// maximum number of topics.
 package struct PublishedTopics {
-    /// The topics in ascending order of their numbers. Up to half of the entries belong to deleted topics.
+    /// The topics in ascending order of their numbers. Deleted topics may stay in this array for a while, but never
+    /// make up more than half of it.
     private var entries: [(number: UInt64, name: TopicName)] = []
-    /// The number of each existing topic's entry.
+    /// For each topic that still exists, its `number` in `entries`.
     private var numbers: [TopicName: UInt64] = [:]
     private var lastNumber: UInt64 = 0
 
@@ -30,7 +31,8 @@ package struct PublishedTopics {
         }
     }
 
-    /// Returns the topic that follows the topic with the given number; nil at the end. Pass 0 to get the first topic.
+    /// Returns the first topic whose number is higher than `number`; nil if there is none. Pass 0 to start at the
+    /// beginning.
     package func next(after number: UInt64) -> (number: UInt64, name: TopicName)? {
         var (low, high) = (0, entries.count)
         while low < high {

@@ -24,10 +24,12 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// The records in this frame that were refused because earlier ones were missing; usually empty. The frame is
-        /// not durable until they have been resent and synced.
+        /// Tracks the records of this frame that arrived too early. This node refused them because earlier records were
+        /// missing. The frame is not durable until the peer has resent the refused records and this node has synced
+        /// them.
         ///
-        /// The key is a hash bucket of topics, and the value is the last refused position in it.
+        /// The key is a hash bucket of topics. The value is the position of that bucket's last refused record. The
+        /// dictionary is usually empty.
         let early: [Slot: UInt64]
     }
 
@@ -38,8 +40,8 @@ package struct ReceiveWindow {
 
     /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier frame is missing.
     ///
-    /// - Parameter delay: lets the acknowledgement wait until `end`, so that this node can sync the frame's records
-    ///   first. `bytes` is the size of the frame. If `delay` is nil, the acknowledgement is due at once.
+    /// - Parameter delay: pass nil to acknowledge the frame at once. Otherwise the acknowledgement may wait until
+    ///   `delay.end`, which gives this node time to sync the frame's records. `delay.bytes` is the size of the frame.
     package mutating func accept(_ number: UInt64, delay: (bytes: Int, end: MonotonicTime)? = nil) -> Bool {
         let isNext = number == received + 1
         if isNext { received = number }
@@ -57,12 +59,12 @@ package struct ReceiveWindow {
         if now >= nextDeadline { owesAcknowledgement = true }
     }
 
-    /// Notes what must be synced before the most recently received frame counts as durable.
+    /// Remembers which records must be on disk before the most recently received frame counts as durable.
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: the frame's records that were refused because earlier records are missing. Holds the last refused
-    ///     position in each slot (hash bucket of topics).
+    ///   - early: for each slot (hash bucket of topics), the position of the last record in the frame that arrived too
+    ///     early. Such a record was refused because records before it are missing.
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
@@ -70,7 +72,8 @@ package struct ReceiveWindow {
 
     /// Marks frames as durable after this node has synced its log up to the local sequence number `sequence`.
     ///
-    /// - Parameter position: returns how far the peer's records are synced on this node, for one hash bucket of topics.
+    /// - Parameter position: takes a slot (a hash bucket of topics). It returns the position up to which this node has
+    ///   synced the peer's records in that slot.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

@@ -4,14 +4,14 @@ import Model
 /// Decides which of this node's own records to send to a peer next. The records come from memory if the peer is almost
 /// up to date, and from the log otherwise.
 ///
-/// Items that this node reads from the log or from a ring buffer for the peer are also queued here. They are sent
+/// This type also queues the data that was read for the peer from the log or from a ring buffer. That data is sent
 /// before the records from memory.
 package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
         case unstarted
-        /// Records come from memory. `index` is the next record to send, where 0 is the first record that this process
-        /// wrote.
+        /// Records come from memory. `index` is the position of the next record to send. The first record that this
+        /// process wrote has position 0.
         case tail(index: Int)
         /// Records come from the log, starting at this local sequence number. `isReading` is true while a read is
         /// running.
@@ -19,7 +19,8 @@ package struct RecordPush {
     }
 
     private var source = Source.unstarted
-    /// For each slot (hash bucket of topics), the position of the last record that the peer has or that was sent to it.
+    /// Topics are hashed into slots. For each slot, this is the position of the last record that need not be sent: the
+    /// peer has that record, or it is on its way.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
@@ -27,15 +28,15 @@ package struct RecordPush {
     private var prepared = Deque<LaneItem>()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
-    /// How many log reads are left over from before the last restart of sending. Their results are ignored.
+    /// How many log reads were still running when sending to the peer started over. Their results will be ignored.
     private var staleReads = 0
     /// Whether a log read for this peer has skipped records because they are no longer retained. The flag is cleared
     /// when a read reaches the end of the log.
     private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
-    /// The last offset sent to the peer in each memory topic. An entry is kept only until it has been reported to the
-    /// peer.
+    /// For each memory topic, the offset of the last message that was sent to the peer. This node reports these offsets
+    /// to the peer, and then forgets them.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasSkippedRecords = false
@@ -101,8 +102,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // Count the batch as sent only now that its last item is in a frame. Otherwise, an acknowledgement for part of
-        // the batch would be taken to cover all of it.
+        // The last item of the batch is now in a frame, so mark the batch as sent. If this happened earlier, the peer's
+        // acknowledgement of the first frame would count for the whole batch.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -113,13 +114,13 @@ package struct RecordPush {
         guard case .tail(var position) = source else { return false }
         guard position >= tail.base else {
             source = .log(from: through + 1, isReading: false)
-            // The next record is no longer in memory, so the push continues from the log. The log has no messages of
-            // memory topics, so the peer may miss some of those.
+            // The next record is no longer in memory, so continue from the log. Memory topics are not stored in the
+            // log, so the peer may miss some of their messages.
             hasSkippedRecords = true
             return false
         }
-        // Allow the peer to delay its disk sync only if no publisher waits for it. For items already in the frame this
-        // is unknown, so the frame must still be empty.
+        // The peer may delay its disk sync only if no publisher is waiting for that sync. We cannot check items that
+        // are already in the frame, so allow the delay only if the frame is still empty.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -146,10 +147,11 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the latest offsets of the topics that the peer subscribes to, so that it can detect lost messages.
+    /// Returns the latest offset of each topic that the peer subscribes to. The peer uses these offsets to detect lost
+    /// messages.
     ///
-    /// Normally, it returns only the offsets that changed since the last call. If messages may have been skipped, it
-    /// returns all of them.
+    /// Normally, the result has only the offsets that changed since the last call. If messages may have been skipped,
+    /// it has all offsets.
     package mutating func drainHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -165,17 +167,18 @@ package struct RecordPush {
 
     // MARK: Reading
 
-    /// The next part of the log to read; nil if a read is running or the records come from memory.
+    /// Returns the next part of the log to read. Returns nil if a read is already running, or if the records to send
+    /// are still in memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Do not start a read while outdated reads are still running. Results carry no id, so a new result that arrived
-        // first would be mistaken for an outdated one and dropped.
+        // Wait until all outdated reads have finished. Their results must be dropped, but a result does not say which
+        // read it belongs to. If a new read finished first, its result would be dropped by mistake.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
     }
 
-    /// Queues the result of a log read for sending. If the push has restarted since the read began, ignores the result
-    /// and returns false.
+    /// Queues the result of a log read for sending. Ignores the result and returns false if sending to this peer has
+    /// started over since the read began.
     ///
     /// - Parameters:
     ///   - snapshot: returns a snapshot of the registry (the cluster metadata). The snapshot is sent first if some
@@ -189,12 +192,12 @@ package struct RecordPush {
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
         // The read may have skipped record A because a newer record B replaced it. A counts as replicated only once the
-        // peer has B, and B can be anywhere later in the log. So after a skip, report no progress until the end of the
-        // log.
+        // peer has B, and B can be anywhere later in the log. So after a skip, do not advance `preparedThrough` until a
+        // read reaches the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // Keep reading the log to its end, even if the next records are also in memory. Only a log read reveals which
-        // records are no longer retained, and the peer must be told about those.
+        // The next records may also be in memory, but switch to memory only at the end of the log. The peer must be
+        // told which records have been deleted, and only the log shows that.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {

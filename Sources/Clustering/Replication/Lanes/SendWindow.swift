@@ -8,8 +8,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. `ownThrough` is how
-    /// far this node had got in sending its own records, as a local sequence number.
+    /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. Once the peer has the
+    /// frame, it has all of this node's own records up to the local sequence number `ownThrough`.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -40,8 +40,9 @@ package struct SendWindow {
     /// Adds a frame.
     ///
     /// - Parameters:
-    ///   - ownThrough: after this frame, the peer has all of this node's records up to this local sequence number.
-    ///   - presence: after this frame, the peer has this version of this node's presence.
+    ///   - ownThrough: a local sequence number. Once the peer has this frame, it has all of this node's records up to
+    ///     that number.
+    ///   - presence: the version of this node's presence data that the peer will have once the frame arrives.
     package mutating func append(
         _ body: FrameBody, ownThrough: UInt64, presence: UInt64, at now: MonotonicTime
     ) -> (sequence: UInt64, body: [UInt8]) {
@@ -59,7 +60,7 @@ package struct SendWindow {
 
     /// Processes the peer's acknowledgements. Ignores numbers that cannot be valid.
     ///
-    /// - Returns: the version of this node's presence that the peer now has; nil if no new frame was acknowledged.
+    /// - Returns: which version of this node's presence set the peer now has; nil if no new frame was acknowledged.
     package mutating func acknowledge(received: UInt64, durable: UInt64, at now: MonotonicTime) -> UInt64? {
         guard received < nextSequence, durable <= received else { return nil }
         var presence: UInt64?
@@ -111,8 +112,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Takes messages back out of the unacknowledged frames, so that they can be returned to their senders. Leaves
-    /// those whose ``ReturnPolicy`` forbids this.
+    /// Removes messages from the unacknowledged frames, so that they can be returned to their senders. A message stays
+    /// in its frame if its ``ReturnPolicy`` forbids returning it.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -122,20 +123,20 @@ package struct SendWindow {
         return returned
     }
 
-    /// Resets how far the peer is known to have synced this node's records. Call it when sending restarts.
+    /// Resets ``ownDurable``. Call this method when sending restarts.
     ///
-    /// Frames sent before the restart no longer count toward this position, because the peer may be missing records
-    /// that precede them.
+    /// If the peer later acknowledges a frame from before the restart, ``ownDurable`` does not advance. The peer may be
+    /// missing records that came before that frame.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Counts all records up to the local sequence number `sequence` as synced by the peer, provided that it has synced
-    /// every frame sent so far.
+    /// Advances ``ownDurable`` to the local sequence number `sequence`, but only if the peer has synced every frame
+    /// sent so far.
     ///
-    /// This accounts for records that were skipped because the peer does not need them. No acknowledgement ever covers
-    /// those.
+    /// This node skips records that the peer does not need, so the peer never acknowledges them. This method moves
+    /// ``ownDurable`` past those records.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -145,9 +146,10 @@ package struct SendWindow {
 private struct SentFrame {
     let sequence: UInt64
     private(set) var body: [UInt8]
-    /// The version of this node's presence that the peer will have once it receives this frame.
+    /// The version of this node's presence set that the peer will have after receiving this frame.
     let presence: UInt64
-    /// The messages in this frame that may be returned to their senders if the peer is unreachable, in order.
+    /// The messages in this frame that this node may hand back to their senders if the peer becomes unreachable. They
+    /// are in the same order as in the frame.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
@@ -157,10 +159,11 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the `returnable` messages from the body, so that they are not included when the frame is resent. If the
-    /// peer received the original frame, it ignores the resent one. Otherwise the peer never sees these messages.
+    /// Removes the `returnable` messages from the body, so that they are not sent again when the frame is resent. The
+    /// peer therefore gets these messages only if the original frame reached it. In that case, it ignores the resent
+    /// frame.
     ///
-    /// - Returns: how many bytes shorter the body is.
+    /// - Returns: the number of bytes removed.
     mutating func removeEnvelopes() -> Int {
         let size = body.count
         for peerMessage in returnable.reversed() { body.removeSubrange(peerMessage.range) }

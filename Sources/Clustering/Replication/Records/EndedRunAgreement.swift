@@ -5,12 +5,13 @@ import Model
 /// Each process writes its own sequences of records, and no other process adds to them. So once all members have the
 /// same records of an exited process, no more can arrive.
 ///
-/// This keeps client cursors short. A cursor normally has one entry for each process, but a single entry can cover a
-/// final process and all earlier processes of the same node.
+/// The purpose is to keep client cursors short. A cursor normally has one entry for each process. Once a process is
+/// final, one entry is enough for that process and all earlier processes of the same node.
 package struct EndedRunAgreement {
     /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
-    /// The last hash of log positions that was compared with the peers, and whether all members reported the same hash.
+    /// The last comparison with the peers. `digest` is a hash that summarizes which records this node had. `isComplete`
+    /// says whether all members reported the same hash.
     private var compared: (digest: UInt64, isComplete: Bool)?
     /// When the first comparison was made.
     private var began: MonotonicTime?
@@ -18,12 +19,13 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer takes part in deciding that all records of an exited process have arrived.
+        /// Whether the peer can help decide if all records of an exited process have arrived.
         ///
-        /// This requires that the peer has identified its current process. Its build must also understand the shortened
-        /// cursors that result. An older build would misread them and deliver duplicates to clients.
+        /// The peer must have identified its current process, and must run a recent version of Roost. After the
+        /// decision, clients get shorter cursors. An older version would misread these cursors and deliver duplicates.
         package let canAgree: Bool
-        /// The digest on which the peer and this node agree, and since when they have agreed.
+        /// The digest (a hash of the stored records) that both this node and the peer have, and the time since which
+        /// their digests have been equal.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
 
         package init(node: NodeID, canAgree: Bool, agreement: (digest: UInt64, since: MonotonicTime)?) {
@@ -42,8 +44,9 @@ package struct EndedRunAgreement {
     ///   - members: all other members of the cluster.
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet.
     ///   - interval: how long a peer must have reported `digest` before it counts as agreeing.
-    /// - Returns: true if all reachable peers report `digest` and the outcome differs from the last one. The caller
-    ///   must then call ``update(_:through:)``.
+    /// - Returns: true if the caller must call ``update(_:through:)``. For this, all reachable peers must report
+    ///   `digest`. The result must also be new: either `digest` has changed, or the members have reached or lost full
+    ///   agreement.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime
@@ -63,9 +66,11 @@ package struct EndedRunAgreement {
         return true
     }
 
-    /// Stores each node's most recent exited process from which no more records are expected.
+    /// Stores the exited processes from which this node expects no more records.
     ///
-    /// - Parameter sequence: this node has synced the records of these processes up to this local sequence number.
+    /// - Parameters:
+    ///   - ended: for each node, the most recent of these processes.
+    ///   - sequence: a local sequence number. This node has synced the records of these processes up to this number.
     /// - Returns: whether ``runs`` has changed.
     package mutating func update(_ ended: [NodeID: Epoch], through sequence: UInt64) -> Bool {
         let complete = compared?.isComplete == true ? ended : runs.complete

@@ -1,9 +1,9 @@
 import Model
 
-/// Tracks this node's open requests to peers for records that another process wrote. Such a request is called a pull.
+/// Tracks this node's open pulls. A *pull* is a request to a peer for records that some other node process wrote.
 ///
-/// Normally, each process pushes its own records. A pull is needed when that process has exited or is unreachable. For
-/// each such process, this node asks one peer at a time.
+/// Normally, each process sends its own records to the other nodes. If the writer has exited or is unreachable, this
+/// node must pull the records instead. For each such writer, it asks one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
@@ -30,8 +30,9 @@ package struct RecordPulls {
         pulls[origin]?.hasBroughtRecords = true
     }
 
-    /// Handles the end of the peer `holder`'s answer to a request for records. If the answer had new records, the
-    /// request is closed now. Otherwise it stays open for `pause`, to delay asking the next peer.
+    /// Called when the peer `holder` has finished answering a request for records. If the answer had new records,
+    /// closes the request. Otherwise keeps the request open for `pause`, so that this node does not ask the next peer
+    /// at once.
     ///
     /// - Returns: whether the request was closed.
     package mutating func finished(

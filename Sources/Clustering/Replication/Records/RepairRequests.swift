@@ -31,8 +31,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Keeps `record` if it is one of those lost from this node's log. ``drainRecovered()`` later returns it for
-    /// writing.
+    /// Keeps `record` if this node's log has lost it. The caller later gets the record from ``drainRecovered()`` and
+    /// writes it to the log.
     ///
     /// - Returns: whether the record was kept.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
@@ -46,7 +46,7 @@ package struct RepairRequests {
         return true
     }
 
-    /// Notes that a peer has sent all the records that it holds in a range.
+    /// Notes that a peer has finished answering the request for a range: the peer has no more records in that range.
     package mutating func answered(_ run: AbsentRange, by peer: NodeID) {
         guard asked[peer]?.run == run else { return }
         asked[peer] = nil
@@ -56,8 +56,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Forgets what a peer was asked and what it answered, because the peer has restarted or the connection to it was
-    /// closed. The peer may have different records now.
+    /// Forgets the requests sent to a peer, and the peer's answers. Call it when the peer restarts or its connection
+    /// closes, because the peer may then have different records.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
         for index in requests.indices { requests[index].forgetAnswers(of: peer) }
@@ -96,8 +96,8 @@ package struct RepairRequests {
         return outcomes
     }
 
-    /// Stops waiting for an answer from `peer` if the peer is unreachable or has delivered no missing record for
-    /// `timeout`.
+    /// Stops waiting for an answer from `peer` in two cases: the peer is unreachable, or `timeout` has passed since the
+    /// peer last made progress on the request.
     package mutating func expire(_ peer: NodeID, isReachable: Bool, timeout: Duration, at now: MonotonicTime) {
         if let last = asked[peer], now - last.at >= timeout || !isReachable { asked[peer] = nil }
     }

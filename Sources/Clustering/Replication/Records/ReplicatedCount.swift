@@ -15,7 +15,7 @@ package struct ReplicatedCount {
 
     /// - Parameters:
     ///   - replicas: the intended number of nodes that store each record.
-    ///   - minimumMembers: the minimum number of members to assume, even if the replicated metadata lists fewer.
+    ///   - minimumMembers: the cluster is treated as having at least this many members, even if `members` is smaller.
     package init(replicas: Int, minimumMembers: Int, members: Int) {
         self.replicas = replicas
         self.minimumMembers = minimumMembers
@@ -28,11 +28,11 @@ package struct ReplicatedCount {
         if registry.departed.count != removed.count { removed = Set(registry.departed.keys) }
     }
 
-    /// Updates ``through``.
+    /// Updates ``through``. Both parameters use this node's local sequence numbers.
     ///
     /// - Parameters:
-    ///   - own: the local sequence number up to which this node has synced its own records.
-    ///   - peers: the local sequence numbers up to which the peers have synced this node's records.
+    ///   - own: how far this node's records are synced to its own disk.
+    ///   - peers: how far this node's records are synced to each peer's disk.
     /// - Returns: the new value of ``through``; nil if it has not changed.
     package mutating func count(own: UInt64, peers: [(node: NodeID, through: UInt64)]) -> UInt64? {
         let peersNeeded = min(replicas, max(members, minimumMembers)) / 2

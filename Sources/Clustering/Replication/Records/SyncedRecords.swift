@@ -3,15 +3,16 @@ import Model
 
 /// Tracks which records this node has synced to disk, and which are still pending.
 package struct SyncedRecords {
-    /// The last synced position of every journal (the records of one process for one group of topics).
+    /// How far each journal has been synced to disk. A journal holds the records that one process wrote for one group
+    /// of topics.
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Ranges of records that no longer exist and must be skipped. Each range counts as synced once the local log is
-    /// synced up to its `sequence`.
+    /// Ranges of records that no longer exist and must be skipped. A range is skipped only after the local log is
+    /// synced up to the `sequence` that is stored with the range.
     private var absent: [(sequence: UInt64, run: AbsentRange)] = []
     /// When the disk last made progress. Used to detect a stalled disk. Also reset when records arrive at an idle disk,
     /// so that idle time does not count as a stall.

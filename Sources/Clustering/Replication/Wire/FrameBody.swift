@@ -10,8 +10,8 @@ package struct FrameBody {
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The messages in this frame that go back to their senders if the peer becomes unreachable before acknowledging
-    /// the frame.
+    /// The messages in this frame that can be returned to their senders. They are returned if the peer becomes
+    /// unreachable before it acknowledges the frame.
     package private(set) var returnable: [SentEnvelope] = []
 
     /// - Parameter frameLimit: the maximum size of a frame between two nodes, in bytes.
@@ -20,8 +20,8 @@ package struct FrameBody {
         itemLimit = Self.itemLimit(frameLimit: frameLimit)
     }
 
-    /// The maximum size of an item, in bytes. An item of this size still fits into `frameLimit`, together with the
-    /// frame's header and the items that are already in the frame.
+    /// The maximum size of an item, in bytes. This is `frameLimit`, minus room for the frame's header and for earlier
+    /// items in the same frame.
     package static func itemLimit(frameLimit: Int) -> Int {
         frameLimit - LaneFrame.maximumHeaderBytes - LaneFrame.targetBytes
     }

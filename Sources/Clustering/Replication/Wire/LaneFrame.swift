@@ -20,9 +20,9 @@ package struct LaneFrame: Sendable {
     package var sequence: UInt64
     /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
     package var received: UInt64
-    /// Acknowledges syncing: the number of the last frame from the other node whose records are all synced to disk.
+    /// The number of the last frame from the peer whose records the sender has all synced to disk.
     package var durable: UInt64
-    /// Flow control: how many bytes the other node may send after the last frame that was acknowledged as received.
+    /// Flow control: how many bytes the other node may send after the frame with the number `received`.
     package var credit: UInt64
     package var items: [LaneItem]
 
@@ -38,8 +38,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. If so, the receiver can wait and acknowledge receipt
-    /// and sync to disk together.
+    /// Whether the frame contains only messages of disk topics. If so, the receiver may delay its acknowledgement until
+    /// the messages are on its disk. One acknowledgement then means both "received" and "stored".
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {

@@ -3,12 +3,13 @@ import Model
 // Splits long lists into several items, because the size of a frame is limited. Each part is a valid item by itself, so
 // peers with any supported version understand it.
 extension LaneItem {
-    /// The approximate size of a part in bytes, for lists that the peer reassembles.
+    /// The approximate size in bytes at which a long list is split. It applies to lists that the peer puts together
+    /// again.
     static let partBytes = 32_768
-    /// The approximate size in bytes at which lists of synced positions and of subscriber counts are split.
+    /// The approximate size of a part in bytes, for two kinds of list: synced positions and subscriber counts.
     ///
-    /// It is large so that these lists are rarely split, because the receiver may not reassemble them. Every build
-    /// keeps only the last part of the positions, and older builds do the same with the counts.
+    /// The size is large, so that these lists are rarely split. Splitting them can lose data: a receiver keeps only the
+    /// last part of a list of positions. Older builds also keep only the last part of a list of counts.
     static let wholeBytes = 1_024 * 1_024
 
     /// The items that update the peer's copy of this node's interest (its subscribed filters) from version `base` to
@@ -21,8 +22,8 @@ extension LaneItem {
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // Give the new version only to the last part. Otherwise, the confirmation of an earlier part would count for
-        // the whole update.
+        // Only the last part gets the new version. Otherwise, the peer would confirm that version after the first part,
+        // and the update would look complete too early.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(
@@ -31,8 +32,9 @@ extension LaneItem {
         }
     }
 
-    /// The items that confirm a version of the peer's interest (its subscribed filters). A long list of high watermarks
-    /// is split into several items, and only the last item contains the version.
+    /// Returns the items that tell the peer which version of its subscribed filters this node has applied. The items
+    /// also carry `highWatermarks`. If that list is long, it is split into several items, and only the last item
+    /// contains the version.
     static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
         let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
         return parts.enumerated().map { number, part in
@@ -40,10 +42,11 @@ extension LaneItem {
         }
     }
 
-    /// The items that start a session. They tell the peer how far this node has synced each writer's records.
+    /// The items that start a session. They tell the peer which records this node has synced to disk, so the peer knows
+    /// what it can request.
     ///
-    /// A long list is split into parts. The positions for the peer's own records come first, because the peer needs
-    /// them to resume sending. From each part, the peer also learns which records it can request from this node.
+    /// A long list is split into parts. The list begins with the entries for records that the peer wrote, because the
+    /// peer needs these entries before it can resume sending.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }
@@ -54,10 +57,11 @@ extension LaneItem {
         vector.parts(of: wholeBytes, startingWith: peer).map { .vector($0) }
     }
 
-    /// How many subscribers each topic has.
+    /// Encodes the number of subscribers of each topic.
     ///
-    /// A long list is split into parts. Every part after the first is marked as a continuation: it repeats the last
-    /// topic of the previous part with a count of 0. Peers with an older build use only the last part.
+    /// A long list is split into parts. To show that a part continues the list, the sender adds a marker to it: the
+    /// last topic of the previous part, with a count of 0. Peers that run an older version of Roost use only the last
+    /// part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let parts = parts(counts, of: wholeBytes) { sizeOfCount(for: $0.key) }
         return parts.enumerated().map { number, part in
@@ -67,7 +71,7 @@ extension LaneItem {
         }
     }
 
-    /// The most bytes that a topic's subscriber count takes in an item.
+    /// An upper bound for the size of one topic's subscriber count in an item, in bytes.
     static func sizeOfCount(for topic: TopicName) -> Int { topic.text.utf8.count + 12 }
 
     /// Splits elements into parts of at most `limit` bytes and ``maximumEntries`` elements. An element that is larger

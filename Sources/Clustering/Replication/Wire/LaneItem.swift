@@ -10,17 +10,18 @@ package enum LaneItem: Sendable {
     case record(Record)
     /// Tells the receiver that the records in this range no longer exist.
     case absent(AbsentRange)
-    /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
-    /// positions) differs from its own.
+    /// The last positions that the sender has synced. Nodes normally exchange only a hash (digest) of their positions.
+    /// They send the full list when their hashes differ.
     case vector(VersionVector)
-    /// Requests the records that one process wrote. `after` says where to start: it holds the last position that the
-    /// requesting node already has, for each hash bucket of topics.
+    /// Requests the records that one process wrote. These records are divided into buckets by a hash of their topic.
+    /// For each bucket, `after` holds the position of the last record that the requesting node already has.
     case pull(Origin, after: [UInt64])
-    /// Ends the answer to a `pull` request. If the receiver still lacks records, it asks again.
+    /// Ends the answer to a `pull` request. If the requesting node still lacks records, it sends another `pull`.
     case pulled(Origin)
     /// A heartbeat. When node A sends it to node B, it describes what A has:
     ///
-    /// - `digest` is a hash of how far A has synced the records of exited or unreachable processes.
+    /// - `digest` covers the records that were written by exited or unreachable processes. It is a hash of the
+    ///   positions up to which A has these records on disk.
     /// - `interest` is the version of A's copy of B's subscription filters.
     /// - `presence` is the version of A's copy of B's presence list.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
@@ -30,14 +31,16 @@ package enum LaneItem: Sendable {
     /// Confirms that an update of subscription filters has been applied. Includes the latest offset of each memory
     /// topic that is forwarded from now on.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
-    /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A long list
-    /// is split into several items. Every item after the first has one extra entry with a count of 0, which marks it as
-    /// a continuation of the previous item.
+    /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out.
+    ///
+    /// A long list is split into several items. To show that an item continues the previous one, the sender adds an
+    /// extra entry with a count of 0.
     case subscribers([TopicName: UInt64])
     /// The last offsets in the sender's memory topics. Each message up to these offsets has either been sent, or can be
     /// requested from the sender's ring buffers.
     case highWatermarks([HighWatermark])
-    /// Requests the messages after an offset from the receiver's ring buffer.
+    /// Asks the receiver for the messages after this offset. The receiver takes them from the ring buffer in which it
+    /// keeps the memory topic's recent messages.
     case fetch(MemoryPartition, after: UInt64)
     /// Offsets that the sender's ring buffer no longer has.
     case lost(MemoryPartition, ClosedRange<UInt64>)
@@ -50,7 +53,7 @@ package enum LaneItem: Sendable {
     /// A message from an event loop on the sending node to event loop number `loop` on the receiving node. Only event
     /// loops can decode the bytes.
     case peerMessage(loop: Int, [UInt8])
-    /// Requests records that the sender has lost because its log is damaged.
+    /// Asks a peer for records that the requesting node has lost because its log is damaged.
     case repair(AbsentRange)
     /// Ends the answer to a repair request. The sender has sent all the records that it holds in this range.
     case repaired(AbsentRange)

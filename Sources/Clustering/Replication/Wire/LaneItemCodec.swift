@@ -3,7 +3,7 @@ import Model
 // Each item is encoded as its kind, followed by its fields.
 
 extension LaneItem {
-    /// Encodes the item in a version of the wire format that supports it.
+    /// Encodes the item. `version` must be a version of the wire format that supports this kind of item.
     ///
     /// - Parameter includesFormerRow: whether to include the last value of a deleted table row.
     func encode(into writer: inout ByteWriter, version: UInt8, includesFormerRow: Bool = true) {

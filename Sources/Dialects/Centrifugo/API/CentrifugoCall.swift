@@ -22,7 +22,7 @@ package struct CentrifugoCall {
     /// The state of a call: either its result, or the commands that the broker must run before the result is known.
     package enum Progress<Value> {
         case done(Value)
-        /// The broker must run these commands. Pass their replies to `next`, one for each command.
+        /// The broker must run these commands. Then call `next` with all the replies, in the order of the commands.
         case needs([Command], next: ([Reply]) -> Progress)
     }
 

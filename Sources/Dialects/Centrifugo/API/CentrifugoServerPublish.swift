@@ -16,7 +16,8 @@ struct CentrifugoServerPublish {
 
     private static let versionHeader = ":centrifugo-version"
     private static let versionEpochHeader = ":centrifugo-version-epoch"
-    /// The size limit of a broadcast in bytes: the message size times the number of channels.
+    /// The maximum size of a broadcast, in bytes. A broadcast's size is the size of its message multiplied by the
+    /// number of channels.
     private static let broadcastByteLimit = 64 << 20
 
     init(_ body: CentrifugoReader, _ settings: CentrifugoSettings) throws(Refusal) {

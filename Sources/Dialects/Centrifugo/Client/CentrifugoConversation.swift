@@ -240,8 +240,8 @@ package final class CentrifugoConversation: Dialect {
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
         do { try identity.refresh(token: token, at: clock()) } catch {
-            // The new token may itself be expired. Close the connection in that case, because a client that gets an
-            // error reply never tries to refresh again.
+            // If the new token has already expired, close the connection so that the client starts over. An error reply
+            // would not help: after one, the client never tries to refresh its token again.
             throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
         }
         outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
@@ -270,8 +270,8 @@ package final class CentrifugoConversation: Dialect {
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query, let channel), _):
-            // Check the permission again, because the client may have lost it since it sent the query. A client can
-            // delay the reply indefinitely by not reading.
+            // Check the permission again, because the client may have lost it since sending the query. That may be long
+            // ago: replies wait for as long as the client does not read its socket.
             do throws(CentrifugoError) {
                 try require(query.operation, in: channel)
                 outbox.reply(try query.result(of: reply), to: id)
@@ -315,8 +315,9 @@ package final class CentrifugoConversation: Dialect {
         return EventParts(item, body: encoding)
     }
 
-    /// Returns false for a publication with `skip_history` that is older than the client's subscription. The broker
-    /// delivers such publications when a recovery does not fit into the reply, and continues with pushes.
+    /// Whether a publication may be pushed to the client. Returns false if it has `skip_history` and is older than the
+    /// client's subscription. Old publications get here during a recovery: those that do not fit into the reply are
+    /// sent as pushes.
     private func mayPush(_ item: Sequenced) -> Bool {
         guard let message = item.record.message, message.header(CentrifugoPublication.skipHeader) != nil else {
             return true

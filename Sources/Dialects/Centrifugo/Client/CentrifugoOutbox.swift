@@ -16,8 +16,8 @@ struct CentrifugoOutbox {
         case connect
         /// The next step in setting up a subscription.
         case subscription(TopicName)
-        /// Ends a subscription. `id` is that of the client's `unsubscribe` command, or 0 if the client did not ask for
-        /// it.
+        /// Ends a subscription. If the client asked for this, `id` identifies its `unsubscribe` command. Otherwise `id`
+        /// is 0.
         case unsubscribe(id: UInt64)
         /// When the broker confirms the request, the client gets this prepared reply to its command `id`.
         case confirm(id: UInt64, CentrifugoField)
@@ -42,10 +42,11 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Counts a client's command towards the rate limit, even if the broker never sees the command. The broker enforces
-    /// the limit, so this method sends it a ping if the command produced no request.
+    /// Makes sure that a client's command counts towards the rate limit. The broker enforces this limit, but some
+    /// commands never reach the broker. For such a command, this method sends the broker a ping, which is counted
+    /// instead.
     ///
-    /// - Parameter first: the index in `steps` at which the command's steps begin.
+    /// - Parameter first: the index in `steps` of the command's first step.
     mutating func charge(unlessRequestedFrom first: Int) {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }
@@ -55,8 +56,8 @@ struct CentrifugoOutbox {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }
 
-    /// Discards the broker's outstanding reply for the setup of a subscription to `topic`. A new subscription to that
-    /// topic could otherwise mistake the reply for its own.
+    /// Ignores the broker's reply to an unfinished subscription to `topic`. Otherwise, a new subscription to that topic
+    /// could mistake the reply for its own.
     mutating func cancelSetup(of topic: TopicName) {
         for (number, purpose) in pending {
             if case .subscription(let other) = purpose, other == topic { pending[number] = nil }

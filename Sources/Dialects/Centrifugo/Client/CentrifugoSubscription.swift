@@ -107,7 +107,8 @@ struct CentrifugoSubscription {
     /// Whether a publication reached this node after the subscription began.
     func isNew(_ item: Sequenced) -> Bool {
         guard let newestAtStart else { return true }
-        // The broker numbers all new messages from the start of the subscription, so one without a number is older.
+        // Every message that arrives after the subscription began has a number. So a message without a number arrived
+        // earlier.
         return item.number.map { $0 > newestAtStart } ?? false
     }
 
@@ -173,9 +174,9 @@ struct CentrifugoSubscription {
         }
         // Give the last recovered message this node's newest offset, because nodes may order messages differently.
         //
-        // Example: on node A, a client received the messages that node B numbers 9 and 10, but not 8. It reconnects to
-        // B, which sends it only 8. If the client stored 8 as its offset, it would get 9 and 10 again after its next
-        // reconnect. So B labels that message 10.
+        // Example: this node has numbered three messages 8, 9 and 10. The client has already received 9 and 10 from
+        // another node, so it recovers only 8 here. If the client stored 8 as its offset, it would get 9 and 10 again
+        // after its next reconnect. So this node sends message 8 with the offset 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages

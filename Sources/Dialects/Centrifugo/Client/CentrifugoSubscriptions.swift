@@ -73,10 +73,10 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // The client did not subscribe with a command, so it cannot get an error reply. Close the connection in two
-        // cases:
-        // - The error is temporary. Reconnecting is the client's only way to retry.
-        // - The backend asked for the subscription, so the failure must not go unnoticed.
+        // The client sent no `subscribe` command, so there is nothing to answer with an error. Instead, close the
+        // connection if one of these is true:
+        // - The error is temporary. The client can retry only by reconnecting.
+        // - The application's backend asked for the subscription, so the failure must not go unnoticed.
         if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
     }
 
@@ -139,7 +139,8 @@ struct CentrifugoBacklog {
     private var count = 0
     private(set) var bytes = 0
 
-    /// A client that exceeds one of these limits is disconnected.
+    /// The limits for the number and total size of waiting commands. A client that exceeds either limit is
+    /// disconnected.
     private static let countLimit = 2 * CentrifugoFormat.commandLimit
     private static let byteLimit = 2 << 20
 
@@ -151,7 +152,7 @@ struct CentrifugoBacklog {
         (count, bytes) = (count + 1, bytes + command.size)
     }
 
-    /// Removes the server API's waiting `subscribe` calls for a channel.
+    /// Removes the queued `subscribe` calls for a channel, if they came from the server API.
     mutating func removeServerSubscribes(to channel: CentrifugoChannel) {
         let keys: [TopicName?] = [nil, channel.topic]
         for key in keys {

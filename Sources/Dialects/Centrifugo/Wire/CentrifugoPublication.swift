@@ -36,13 +36,14 @@ enum CentrifugoPublication {
     }
 }
 
-/// The two `info` values that the application can set for a client: one for the connection, and one for the client's
-/// subscription to a channel.
+/// The extra data (`info`) that the application can attach to a client. There is one value for the connection, and one
+/// for the subscription to a channel.
 struct CentrifugoInfo {
     var connection: CentrifugoData?
     var channel: CentrifugoData?
 
-    /// The stored form of both values. Clients of other protocols see this JSON as this client's presence state.
+    /// `connection` and `channel` as one JSON object. Clients of other protocols see this object as the client's
+    /// presence state.
     var json: [UInt8] {
         [Self.stored(connection, "conn_info", "b64conn_info"), Self.stored(channel, "chan_info", "b64chan_info")].json
     }

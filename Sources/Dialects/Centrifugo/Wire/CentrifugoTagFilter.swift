@@ -4,7 +4,7 @@ import Broker
 struct CentrifugoTagFilter {
     private var nodeCount = 0
 
-    /// The maximum number of nodes in a filter, and how deeply they may be nested.
+    /// The maximum number of conditions (`FilterNode`s) in a filter, and how deeply they may be nested.
     private static let nodeLimit = 64
     private static let depthLimit = 8
 

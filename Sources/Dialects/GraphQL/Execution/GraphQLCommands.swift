@@ -68,8 +68,8 @@ enum GraphQLCommands {
             topic: try arguments.topic("topic"), payload: arguments.json("message") ?? [],
             event: arguments.string("event") ?? "new-message", key: arguments.string("key"),
             messageID: arguments.string("messageId"))
-        // Check the nesting depth of the whole payload. A literal and its variables are checked separately, so together
-        // they can be too deep.
+        // The payload can be a literal with variables inside it. So far, the depth of each part was checked on its own.
+        // Now check the depth of the whole payload.
         do throws(JSONError) { _ = try JSONView(parsing: publish.payload) } catch {
             if case .tooDeep(_, let limit) = error {
                 throw GraphQLError("\"message\" may be nested at most \(limit) levels deep")

@@ -2,13 +2,13 @@ import Broker
 import JSON
 import Model
 
-/// Executes a plan (GraphQL October 2021 §6) in rounds.
+/// Executes a GraphQL request (GraphQL October 2021 §6) in rounds.
 ///
-/// Some fields need a reply from the broker. Each round resolves as much of the request as the replies so far allow,
-/// and returns the commands that the broker still has to run. When no commands remain, the response is complete.
+/// Some fields need a reply from the broker. Each round resolves as many fields as it can with the replies received so
+/// far. It returns the commands that the broker still has to run. When no commands remain, the response is complete.
 ///
-/// All fields of a mutation are sent in one round. The broker runs their commands in order, so each takes effect before
-/// the next (§6.2.2).
+/// For a mutation, the commands for all fields are sent in one round. The broker runs these commands in order, so each
+/// takes effect before the next (§6.2.2).
 struct GraphQLExecution: Sendable {
     let plan: GraphQLPlan
     /// The root object, on which the operation's top-level fields are resolved.
@@ -213,7 +213,8 @@ struct GraphQLExecution: Sendable {
         case (.list(let item), .list(let values)):
             var items: [Node] = []
             var propagatesNull = false
-            // Continue after an error, so that the broker commands for all list elements are collected in one pass.
+            // Do not stop at an error. The remaining elements may need broker commands, and one pass should collect
+            // them all.
             for (index, each) in values.enumerated() {
                 do {
                     items.append(try complete(each, item, group, at: path + [.index(index)]))

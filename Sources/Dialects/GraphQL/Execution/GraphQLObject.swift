@@ -26,7 +26,7 @@ enum GraphQLObject: Sendable {
     case introspection(GraphQLIntrospection)
 }
 
-/// The value of a field before its subfields are selected.
+/// The complete value of a field. The executor later picks from it the subfields that the query asks for.
 indirect enum GraphQLResolved: Sendable {
     case null
     /// A scalar or enum value as JSON.

@@ -44,8 +44,8 @@ struct GraphQLRequest: Sendable {
 /// A parsed and validated request that is within the limits and ready to execute.
 struct GraphQLPlan: Sendable {
     let operation: GraphQLDocument.Operation
-    /// The selections to execute. For a subscription, their fragments are expanded in advance, because they run for
-    /// every event.
+    /// The selections to execute. A subscription executes them for every event, so its fragments are expanded in
+    /// advance.
     let selections: [GraphQLDocument.Selection]
     let collection: GraphQLFieldCollection
     let limits: GraphQLLimits

@@ -19,8 +19,7 @@ struct PusherChannelChanges {
     /// The delayed departure events, oldest first. Cancelled events stay in this queue. They are skipped later, because
     /// they no longer match an entry in `held`.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The subscription counts of large channels that wait to be reported. They are all reported at `countsDue`, with
-    /// only the latest count for each channel.
+    /// The latest unreported subscription count of each large channel. All these counts are reported at `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 

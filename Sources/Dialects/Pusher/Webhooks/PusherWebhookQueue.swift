@@ -13,8 +13,8 @@ struct PusherWebhookQueue {
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// How long a failed request is retried before its events are dropped. The period starts when its first event was
-    /// queued.
+    /// How long to retry a failed request before dropping its events. The time is measured from when the oldest of
+    /// those events was queued.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The first entry determines when the batch expires. Public events come last in `entries`, so an old public
-        // event cannot shorten the retry period of the signed ones.
+        // The batch expires when its first entry does. Events from public channels come last in `entries`. So an old
+        // public event cannot shorten the time for which the other events are retried.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,15 +14,15 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that the oldest node still has to send, by fingerprint. This node keeps a copy in case it must take
-    /// over. An event is removed once the oldest node has delivered or dropped it.
+    /// The events that the oldest node has not yet delivered or dropped, by fingerprint. If that node stops, this node
+    /// may have to send them instead.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
     /// The clients that this node reported as gone only because it lost contact with their node.
     ///
-    /// Suppose a network partition separates this node from node B. When it heals, B's clients reappear, and this node
-    /// must report their return. B will not, because it never saw them leave.
+    /// Suppose that this node loses contact with node B for a while. When contact is restored, B's clients reappear,
+    /// and this node must report their return. Node B will not report it, because B never saw them leave.
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
@@ -82,11 +82,11 @@ package struct PusherWebhooks {
             if isOfLostPeer, change.since == nil { presumedGone.insert((), for: event.fingerprint, at: now) }
             return enqueue(event, at: now, into: &effects)
         }
-        // Skip clients that arrived before this node started: their webhooks were sent long ago. Also skip events that
-        // the node in charge of webhooks has already delivered or dropped.
+        // If the client arrived before this node started, the webhook for its arrival was sent long ago, so skip the
+        // event. Also skip it if the node that sends the webhooks has already delivered or dropped it.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // Keep only the latest of an arrival and its matching departure. That is the one to report if this node takes
-        // over sending the webhooks.
+        // An arrival replaces the matching departure, and vice versa. If this node takes over sending the webhooks, it
+        // must report only the later of the two events.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }

@@ -2,9 +2,9 @@ import Model
 
 /// A file in which the log saves its indexes on a clean shutdown, so that the next startup need not read every record.
 ///
-/// Any change to the checkpoint or the segments would make the file stale, so the log deletes it before the first
-/// change. If the file is damaged or stale, the log reads the segments instead. The file needs no fsync: a partial
-/// write fails the checksums.
+/// The file becomes stale as soon as the checkpoint or a segment changes. So the log deletes the file before it changes
+/// either of them. If the file is damaged or stale, the log reads the segments instead. The file needs no fsync,
+/// because the checksums reveal a partial write.
 enum IndexFile {
     static let name = "index.roost"
     private static let magic: [UInt8] = Array("ROOSTIDX".utf8)

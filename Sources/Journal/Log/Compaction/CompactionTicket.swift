@@ -3,8 +3,8 @@ import Model
 /// A compaction job: the writes and syncs that must finish before segments are deleted or replaced. Any thread can
 /// perform the job while the log is in use.
 package struct CompactionTicket: Sendable {
-    /// The checkpoint to write, and a log sync that must finish first. Otherwise, after a crash, the checkpoint could
-    /// refer to records that never reached the disk.
+    /// The checkpoint to write. The log must finish `sync` before the checkpoint is written. Without that sync, a crash
+    /// could leave a checkpoint that refers to records that never reached the disk.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
     /// The segment lengths to save. They are written to disk only if they differ from `knownLengths`, the lengths saved
     /// previously.

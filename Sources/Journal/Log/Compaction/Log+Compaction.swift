@@ -38,8 +38,8 @@ extension Log {
         return (done, nil)
     }
 
-    /// Completes a compaction: deletes the segments that hold no retained messages. If a segment was rewritten,
-    /// replaces its old file with the new one.
+    /// Completes a compaction: deletes the segments that hold no retained messages. If the compaction wrote a new file
+    /// for a segment, that file replaces the old one.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
         var done = CompactionSummary()
         try completeCompaction(outcome, into: &done)
@@ -96,9 +96,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Use `syncTicket()` rather than `nextSync()`, which would clear `isDirectoryDirty`. A regular sync may
-        // overtake this one. If it found the flag cleared, it would skip the directory and report new files as durable
-        // too early.
+        // Do not call `nextSync()` here, because it clears `isDirectoryDirty`. A regular sync may run before the
+        // checkpoint's sync. With the flag cleared, the regular sync would skip the directory, and would report new
+        // files as durable too early.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -201,8 +201,8 @@ extension Log {
         try completeCompaction(outcome, into: &done)
     }
 
-    /// Deletes each segment that holds no retained messages, provided that the last checkpoint covers it. Works on a
-    /// full disk, because no new checkpoint is needed.
+    /// Deletes each segment that has no retained messages and no records newer than the last checkpoint. This needs no
+    /// new checkpoint, so it works on a full disk.
     private mutating func dropCovered() throws(StorageError) -> Int {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
         guard !covered.isEmpty else { return 0 }

@@ -78,7 +78,8 @@ package struct DiskReserve: Sendable {
 
     /// Frees disk space before the log is opened, by deleting one file that startup does not need.
     static func releaseBeforeStart(in storage: any Storage) throws(StorageError) {
-        // The log can start without these files. The next compaction writes the segment lengths again.
+        // The log can start without any of the files in this list. If the file of segment lengths is deleted, the next
+        // compaction writes it again.
         for name in [fileName, IndexFile.name, SegmentLengths.name] {
             do {
                 try storage.remove(name)

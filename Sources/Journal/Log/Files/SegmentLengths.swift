@@ -2,10 +2,10 @@ import Model
 
 /// The lengths of the closed segments, stored in a small file.
 ///
-/// Recovery uses this file to detect missing or truncated segments. It does not check the length of a segment that the
-/// file does not list.
+/// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, its length
+/// is not checked.
 ///
-/// Segment headers cannot replace this file. A header normally records where the previous segment ends, but that
+/// Segment headers cannot replace this file. A header normally says where the previous segment ends, but that
 /// information is lost when compaction rewrites the segment.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.
@@ -44,8 +44,8 @@ extension Log {
             \.number)
     }
 
-    /// Saves the lengths of the closed segments to disk. `draft` is a rewritten segment that is about to replace its
-    /// original. For that segment, the draft's length is saved. Call this method before the replacement.
+    /// Saves the lengths of the closed segments to disk. Call this method just before a segment is replaced by its
+    /// rewritten version, `draft`. For that segment, it saves the new length.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

@@ -16,7 +16,7 @@ struct SegmentWalk {
     private let base: Int
     private var position: Int
     private var batchEnd = 0
-    /// The file position and total length of a batch that the end of the input cut off, if any.
+    /// If the input ended in the middle of a batch, this is the batch's position in the file and its full length.
     private(set) var unfinished: (position: Int, length: Int)?
 
     /// - Parameters:

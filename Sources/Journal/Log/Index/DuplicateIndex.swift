@@ -18,8 +18,8 @@ struct DuplicateIndex: Sendable {
         let offset: UInt64
         let time: HybridTime
         let origin: Origin
-        /// Whether this copy was dropped or is damaged. It stays in the index because a reader may already have
-        /// received it, and must not receive the message twice.
+        /// Whether this copy was dropped or is damaged. A reader may already have received it, so the index still
+        /// remembers it. Otherwise, that reader could get the message again from another copy.
         var isGone = false
 
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
@@ -31,18 +31,19 @@ struct DuplicateIndex: Sendable {
         let flags: Entry.Flags
     }
 
-    // The copies for each key, sorted by (time, origin). Keys are hashed with a secret, so that clients cannot produce
-    // collisions on purpose.
+    // For each hashed ``RepeatKey``, the messages with that key, sorted by (time, origin). The hash uses a secret, so
+    // that clients cannot produce collisions on purpose.
     private var groups: [UInt64: [Copy]] = [:]
-    /// Compact storage for the common case: keys that have only ever had one copy. These keys are not in `groups`.
+    /// Most keys only ever have one message. Those keys are stored compactly here, and not in `groups`.
     private var singles = SingleCopies()
-    /// Maps a copy's local sequence number to its key. Contains only messages that are stored more than once.
+    /// Maps a copy's local sequence number to its key in `groups`. Contains only messages that are stored more than
+    /// once.
     private var several: [UInt64: UInt64] = [:]
     /// The number of copies in `groups`.
     private var groupedCount = 0
 
-    /// The number of keys in memory, including obsolete ones that ``prune(where:)`` has not freed yet. A key that is
-    /// reused after the duplicate window counts again.
+    /// The number of keys in memory, including obsolete keys that ``prune(where:)`` has not freed yet. If a key is used
+    /// again after the duplicate window has passed, it is counted a second time.
     var allocatedCount: Int { max(groups.count, groupedCount - several.count) + singles.allocatedCount }
 
     /// The approximate memory used by the index, in bytes.
@@ -52,11 +53,11 @@ struct DuplicateIndex: Sendable {
         return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2
     }
 
-    /// Adds a copy of a message. Returns the updated flags for every copy of that message, or an empty array if this is
-    /// the only copy.
+    /// Adds a copy of a message. If the message now has duplicates, returns a ``FlagUpdate`` for each copy. Otherwise,
+    /// returns an empty array.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. The index cannot know this by itself,
-    ///   because it is only told about dropped messages that have duplicates.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because it is not told
+    ///   when the log drops a message that has no duplicates.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -86,7 +87,7 @@ struct DuplicateIndex: Sendable {
         return copies[Self.cluster(around: index, in: copies, window)]
     }
 
-    /// Marks a copy as dropped or damaged. Returns the new flags of the remaining copies.
+    /// Notes that one copy of a message was dropped or is damaged. Returns the new flags of the message's other copies.
     mutating func markGone(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
@@ -111,7 +112,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes all messages that have no duplicates and that the log no longer retains.
+    /// Removes the messages that the log no longer retains. A message that has duplicates stays in the index.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {

@@ -22,9 +22,10 @@ package struct Entry: Sendable {
         package init(rawValue: UInt8) { self.rawValue = rawValue }
         /// The topic has stored this message more than once, for example because the publisher retried.
         static let hasCopies = Flags(rawValue: 1)
-        /// A duplicate of this message has an earlier timestamp. History and queue groups use the duplicate instead.
+        /// Another copy of this message has an earlier timestamp. History and queue groups use that copy instead of
+        /// this one.
         package static let hiddenFromHistory = Flags(rawValue: 2)
-        /// A duplicate of this message arrived earlier on this node. Subscribers receive the duplicate instead.
+        /// Another copy of this message reached this node first. Subscribers receive that copy instead of this one.
         static let hiddenFromSubscribers = Flags(rawValue: 4)
         /// The time to live has passed. The message no longer counts towards the `liveBytes` of its segment.
         static let expired = Flags(rawValue: 8)

@@ -1,17 +1,23 @@
 import Model
 
-/// Says whose topics must refuse new messages because the log's index has reached its memory limit.
+/// The topic owners who are blocked because the log's index has reached its memory limit. Their topics refuse new
+/// messages.
 package enum IndexShortage: Equatable, Sendable {
     /// The index has room.
     case nobody
     case owners(Set<String>)
     case everybody
 
-    /// Decides whose topics must refuse new messages when the index exceeds `limit`. `usage` is the index memory of
-    /// each topic owner. Both are in bytes.
+    /// Decides which topic owners to block when the index exceeds its memory limit. The topics of a blocked owner
+    /// refuse new messages.
     ///
-    /// Heavy users of the index are blocked at once. Light users may continue until they have used up a shared reserve
-    /// above the limit (see `reserve(beyond:forUserWith:)`). The heaviest user cannot exhaust that reserve alone.
+    /// Owners who use much of the index are blocked at once. The others share a reserve above the limit, and may
+    /// continue until it is used up (see `reserve(beyond:forUserWith:)`). The largest owner cannot use up that reserve
+    /// alone.
+    ///
+    /// - Parameters:
+    ///   - usage: how many bytes of the index each owner uses.
+    ///   - limit: the memory limit of the index, in bytes.
     package init(usage: [String: Int], limit: Int) {
         let (total, largest) = (usage.values.reduce(0, +), usage.values.max() ?? 0)
         if min(total - limit, total - largest) > reserve(beyond: limit, forUserWith: 0) {
@@ -41,8 +47,8 @@ package enum IndexShortage: Equatable, Sendable {
 package struct IndexBudget: Sendable {
     /// The minimum number of topics that one step visits.
     package static let topicsPerStep = 2_048
-    /// How many more topics a step visits for each record that was appended since the previous step. This makes a
-    /// measurement keep up with a busy log.
+    /// For each record that was appended since the previous step, the next step visits this many extra topics. So the
+    /// busier the log is, the faster the index is measured.
     private static let topicsPerRecord = 16
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -50,32 +56,32 @@ package struct IndexBudget: Sendable {
     private let limit: Int
     /// The local sequence number at which the next measurement is due.
     private var nextMeasurement: UInt64 = 0
-    /// The local sequence number at the previous step.
+    /// The log's last local sequence number when ``update(from:mayHaveShrunk:)`` last worked on a measurement.
     private var lastStep: UInt64 = 0
     private var measurement: Measurement?
     private var shortage = IndexShortage.nobody
 
-    /// One pass over the topics. If an index is removed between two steps, the pass can miss the index that takes its
-    /// position. The next measurement corrects this.
+    /// One pass over the topics, done in several steps. If an index is removed between two steps, another index moves
+    /// into its slot, and the pass can miss the moved one. The next measurement corrects this.
     private struct Measurement {
-        /// The position of the next topic in ``MessageIndexes/byteCounts``.
+        /// The position in ``MessageIndexes/byteCounts`` of the next topic to measure.
         var position = 0
         var total = 0
-        /// The bytes of each owner; nil if this pass does not look up owners, which is slow.
+        /// How many bytes each topic owner uses; nil if this pass skips the slow lookup of owners.
         var usage: [String: Int]?
     }
 
-    /// - Parameter limit: the memory limit of the index in bytes. Topic owners who use little memory may exceed it by a
-    ///   shared reserve.
+    /// - Parameter limit: the memory limit of the index in bytes. The index can grow beyond the limit, because there is
+    ///   a shared reserve for topic owners who use little memory.
     package init(limit: Int) { self.limit = limit }
 
     /// Whether a measurement is unfinished. If so, call ``update(from:mayHaveShrunk:)`` again soon.
     package var isMeasuring: Bool { measurement != nil }
 
-    /// Does one step of a measurement, if one is due or unfinished. Returns whose topics must now refuse messages, or
-    /// nil if that has not changed.
+    /// Measures the index's memory, one step per call. Does nothing unless a measurement is due or unfinished.
     ///
     /// - Parameter mayHaveShrunk: whether retention limits were applied since the last call.
+    /// - Returns: the owners whose topics must now refuse messages, or nil if nothing has changed.
     package mutating func update(from log: Log, mayHaveShrunk: Bool) -> IndexShortage? {
         if measurement == nil {
             guard log.appendedThrough >= nextMeasurement || (mayHaveShrunk && shortage != .nobody) else { return nil }
@@ -87,7 +93,7 @@ package struct IndexBudget: Sendable {
         let topicCount = Self.topicsPerStep + appended * Self.topicsPerRecord
         guard var result = advance(by: topicCount, in: log) else { return nil }
         if result.total > limit, result.usage == nil {
-            // Measure again, to find out whose topics fill the index.
+            // The index is over its limit. Measure again, and this time count the usage of each topic owner.
             measurement = Measurement(usage: [:])
             guard let withOwners = advance(by: topicCount, in: log) else { return nil }
             result = withOwners

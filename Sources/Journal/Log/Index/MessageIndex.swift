@@ -22,7 +22,7 @@ package struct MessageIndex: Sendable {
         var ring: RecordBuffer?
     }
 
-    /// How many partitions are found by linear search. They are the first elements of `partitions`.
+    /// A lookup checks this many elements at the start of `partitions` one by one. It uses a dictionary for the rest.
     private static let searchedCount = 4
 
     var deduplication: Deduplication { extras.value.deduplication }
@@ -39,7 +39,7 @@ package struct MessageIndex: Sendable {
 
     /// How copies of a message are recognized.
     package struct Deduplication: Sendable {
-        /// The duplicate window: the longest time between two messages that still count as copies.
+        /// Two messages count as copies of each other only if they are at most this far apart in time.
         let window: Duration
         /// The secret for the hashes of message keys.
         var secret: SipHash.Key
@@ -55,8 +55,7 @@ package struct MessageIndex: Sendable {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
-    /// Creates an index that holds a single message, starting from the `empty` index. The message must have no id and
-    /// no time to live.
+    /// Creates a copy of `empty`, and adds one message to the copy. The message must have no id and no time to live.
     init(only entry: Entry, in partition: Partition, empty: MessageIndex) {
         self = empty
         var index = PartitionIndex(partition: partition)
@@ -66,8 +65,8 @@ package struct MessageIndex: Sendable {
         bytes = UInt64(entry.payloadSize)
     }
 
-    /// Returns the index's only message; the inverse of ``init(only:in:empty:)``. Returns nil if the index cannot be
-    /// rebuilt from that message alone.
+    /// If the index has exactly one message, returns that message. ``init(only:in:empty:)`` can rebuild the index from
+    /// it. Returns nil if the index holds anything else.
     func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
         guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
@@ -112,7 +111,7 @@ package struct MessageIndex: Sendable {
         return cost
     }
 
-    /// Drops the oldest message in the ring buffer, and all of the topic's on-disk messages that arrived even earlier.
+    /// Drops the oldest message in the ring buffer. If the topic has even older messages on disk, drops those too.
     /// Returns the number of bytes freed in the ring buffer.
     mutating func dropFromRing(into dropped: inout [Entry]) -> Int {
         guard let oldest = ring?.oldest else { return 0 }
@@ -120,13 +119,13 @@ package struct MessageIndex: Sendable {
             let cost = dropFirstArrived(into: &dropped)
             if cost > 0 { return cost }
         }
-        // The ring buffer's oldest message is no longer in the index. This happens when retention drops the message
-        // after the topic has changed from a memory topic to a disk topic.
+        // The oldest message is still in the ring buffer, but no longer in the index. This happens if a memory topic
+        // became a disk topic, and retention then dropped the message.
         return extras.value.ring!.removeFirst().cost
     }
 
-    /// Drops the oldest message in the ring, and keeps all messages on disk. Used when a memory topic has become a disk
-    /// topic. Returns the freed bytes.
+    /// Drops the oldest of the messages that are held in memory (the ring). Messages on disk are not affected. Used
+    /// after a memory topic has become a disk topic. Returns the number of bytes freed.
     mutating func dropFromRingKeepingDisk() -> Int {
         guard ring?.oldest != nil, let (sequence, cost) = extras.value.ring?.removeFirst() else { return 0 }
         for number in partitions.indices {
@@ -238,8 +237,8 @@ package struct MessageIndex: Sendable {
         return entry
     }
 
-    /// Sets the `damaged` flag on the segment's messages that lie in a damaged byte range, and clears it on the rest.
-    /// Returns the entries whose flag was set and those whose flag was cleared.
+    /// Updates the `damaged` flag of every message in the segment. A message is damaged if it overlaps one of the byte
+    /// `ranges`. Returns only the entries that changed: those that are now damaged, and those that are whole again.
     mutating func markDamaged(
         inSegment segment: UInt32, _ ranges: [Range<Int>]
     ) -> (damaged: [Entry], whole: [Entry]) {
@@ -281,8 +280,8 @@ package struct MessageIndex: Sendable {
         return true
     }
 
-    /// Puts a repaired message back into the duplicate index. If the message no longer has duplicates, clears its
-    /// duplicate flags.
+    /// Puts a message back into the duplicate index after its damaged record has been restored. If the message no
+    /// longer has duplicates, clears the flags that say it has.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
@@ -315,8 +314,7 @@ package struct MessageIndex: Sendable {
         }
     }
 
-    /// Returns the number of the partition that holds the earliest message to arrive on this node. Only retained
-    /// messages count.
+    /// Finds the oldest retained message, by order of arrival at this node. Returns the number of its partition.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -404,10 +402,10 @@ package struct MessageIndex: Sendable {
         return (location.partition, partitions[location.partition][index])
     }
 
-    /// Returns the ranges of missing offsets between `from` and `to`, each with the reason why it is missing.
+    /// Returns the ranges of missing offsets between `from` and `to`. Each range says why its offsets are missing.
     ///
-    /// For a table, returns only the ranges that were lost to damage. Other missing offsets are old versions of rows,
-    /// which readers do not need.
+    /// A table also lacks the offsets of old row versions. Readers do not need those, so for a table the result
+    /// contains only the ranges that were lost to damage.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }

@@ -51,8 +51,8 @@ package struct MessageIndexes: Sequence, Sendable {
         }
     }
 
-    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. Modifying this collection
-    /// in any other way invalidates the position.
+    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. The position stays valid
+    /// only while all changes to this collection go through that subscript.
     ///
     /// Call this only for a topic that is likely to grow: it expands a compact ``SingleMessage`` into a full index,
     /// which uses more memory.
@@ -88,7 +88,8 @@ package struct MessageIndexes: Sequence, Sendable {
     }
 }
 
-/// The index of a topic that has only ever had one message. The message has no id, no time to live and no flags.
+/// A compact message index for a topic that has only ever had one message. The message has no id, no time to live and
+/// no flags.
 private struct SingleMessage: Sendable {
     let origin: Origin
     private let sequence: UInt64

@@ -4,8 +4,8 @@ import Model
 /// A list that compresses its elements in blocks. An element needs only a few bytes if its values are close to those of
 /// its neighbours.
 ///
-/// Appending and removing the first element take constant time. Reading an element takes constant time, or logarithmic
-/// time after elements were removed from the middle.
+/// Appending takes constant time, and so does removing the first element. Reading an element also takes constant time,
+/// until elements are removed from the middle. From then on, reading takes logarithmic time.
 package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }

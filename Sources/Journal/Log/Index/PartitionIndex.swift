@@ -29,8 +29,8 @@ struct PartitionIndex: Sendable {
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
-    /// The partition's only entry. Nil if that entry alone is not enough to rebuild the index, for example because
-    /// earlier entries were dropped. Also nil if there are several entries.
+    /// If the partition has exactly one entry, and the whole index can be rebuilt from that entry, this is the entry.
+    /// Otherwise nil, for example if earlier entries were dropped.
     var onlyEntry: Entry? {
         guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
         let entry = storage[0]
@@ -90,7 +90,7 @@ struct PartitionIndex: Sendable {
         return taken
     }
 
-    /// Removes an offset from the lost ranges.
+    /// Removes an offset from `lost`, and splits its range if necessary.
     private mutating func removeLost(_ offset: UInt64) {
         guard let index = lost.firstIndex(where: { $0.contains(offset) }) else { return }
         let range = lost.remove(at: index)
@@ -100,7 +100,8 @@ struct PartitionIndex: Sendable {
         lost.insert(contentsOf: rest, at: index)
     }
 
-    /// Raises ``head``, the last known offset, to `offset`. The message with that offset does not have to be retained.
+    /// Raises ``head``, the last known offset, to `offset`. This works even if the index holds no message with that
+    /// offset.
     mutating func advanceHead(to offset: UInt64, time: HybridTime) {
         head = max(head, offset)
         lastTime = max(lastTime, time)
@@ -123,20 +124,21 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // Entries removed from the start of the list count as dropped by retention.
+        // If the first entries of the list are removed, treat them as if retention had dropped them.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
         return removed
     }
 
-    /// The indices of the entries in a segment, ascending.
+    /// Returns the array indices, in ascending order, of all entries that are stored in the given segment.
     func indices(inSegment segment: UInt32) -> [Int] {
         storage.indices { $0.bounds(ofColumn: Entry.Column.segment).contains(UInt64(segment)) }
             .filter { storage[$0].segment == segment }
     }
 
-    /// The indices of the expired entries that do not have the `expired` flag yet, in ascending order.
+    /// The indices of the entries that have expired by `now`, but are not flagged as `expired` yet. They are in
+    /// ascending order.
     func indices(expiredAt now: WallTime) -> [Int] {
         let time = Entry.column(ofExpiry: now.milliseconds)
         return storage.indices { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }
@@ -152,8 +154,8 @@ struct PartitionIndex: Sendable {
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // Checks that no entry has a flag other than `hasCopies`, which is the lowest bit and does not hide an
-                // entry.
+                // `hasCopies` is the lowest bit, so any other flag gives a larger value. `hasCopies` itself does not
+                // hide an entry.
                 block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
             },

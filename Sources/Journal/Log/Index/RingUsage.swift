@@ -3,10 +3,10 @@ import DequeModule
 /// Tracks the memory used by the ring buffers of all memory topics, and chooses which message to drop when the total
 /// exceeds the limit.
 ///
-/// Memory is counted per topic owner:
+/// The choice depends on the topic owner who uses the most memory:
 ///
-/// - If the top owner uses more than an eighth of the limit, that owner's oldest message is dropped. This stops one
-///   user from pushing out everyone else's messages.
+/// - If that owner uses more than an eighth of the limit, that owner's oldest message is dropped. This stops one user
+///   from pushing out everyone else's messages.
 /// - Otherwise, the oldest message overall is dropped. This stops the old messages of many idle owners from pushing out
 ///   the new messages of a busy owner.
 package struct RingUsage: Sendable {
@@ -17,7 +17,7 @@ package struct RingUsage: Sendable {
         let owner: String
     }
 
-    /// The memory usage and the messages of one topic owner.
+    /// The messages in one user's topics, and how much memory they use.
     private struct Account: Sendable {
         var bytes = 0
         /// This owner's messages, oldest first. Each also appears in the shared list for all owners.
@@ -39,7 +39,8 @@ package struct RingUsage: Sendable {
     private var arrivals = Deque<Arrival>()
     /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
-    /// The owners who use more than `limit / shares` bytes each. The list is short: at most about ``shares`` entries.
+    /// The owners who each use more than `limit / shares` bytes. Only about ``shares`` owners can be that large at
+    /// once, so the list is short.
     private var largeOwners: [String] = []
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0

@@ -36,7 +36,8 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
-    /// Whether the message at this local sequence number is the newest version of a row that `viewer` may not read.
+    /// Whether `viewer` may not read the row at this local sequence number. Always false if the message there is not
+    /// the newest version of a row.
     func isHidden(_ sequence: UInt64, from viewer: Principal) -> Bool {
         guard let readers = readersBySequence[sequence] else { return false }
         return !readers.include(viewer)
@@ -45,8 +46,9 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        // A retried write leaves a duplicate with revision 0. If the row already has a newer version, nobody will read
-        // that duplicate. Its list of allowed readers must then not set `isRestricted`.
+        // A retried write leaves a duplicate of the row, with revision 0. If the row already has a newer version,
+        // nobody will read that duplicate. In that case, do not set `isRestricted`, even if the duplicate has a list of
+        // readers.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
         if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {

@@ -15,10 +15,10 @@ struct HistoryReader {
     private var page = TopicPage()
 
     /// - Parameters:
-    /// - start: where to start reading forward; nil to read the newest messages.
-    /// - until: the latest time that a returned message may have.
-    /// - before: only messages before this time and origin are returned.
-    /// - viewer: see ``TopicRead/viewer``.
+    ///   - start: where to start reading forward; nil to read the newest messages.
+    ///   - until: the latest time that a returned message may have.
+    ///   - before: the stamp (time and origin) of a message. Only earlier messages are returned.
+    ///   - viewer: see ``TopicRead/viewer``.
     init(
         topic: MessageIndex, start: Cursor?, until: WallTime?, before: Stamp?, viewer: Principal?, now: WallTime,
         limits: PageLimits
@@ -75,8 +75,8 @@ struct HistoryReader {
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {
-            // If the reader has passed the partition's last retained message, move the cursor to the partition's last
-            // known offset.
+            // Put the cursor just before the partition's next message. If there is none, use the partition's last known
+            // offset.
             let isAtEnd = next[number] == partition.count
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }

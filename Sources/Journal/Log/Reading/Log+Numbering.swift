@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Returns a converter between the topic's message numbers and cursors. Returns nil if `read` does not use message
-    /// numbers.
+    /// Returns a value that converts the topic's message numbers to cursors and back. Returns nil if `read` does not
+    /// use message numbers.
     func numbers(for read: TopicRead, in topic: MessageIndex) -> MessageNumbers? {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
@@ -34,16 +34,16 @@ extension Log {
         return (page, count)
     }
 
-    /// Whether the message numbers that an earlier process of this node assigned are still valid. `epoch` identifies
-    /// that process.
+    /// Whether the message numbers from an earlier process of this node are still valid. `epoch` identifies that
+    /// process.
     ///
-    /// Both of these must be true:
+    /// The numbers are valid if both of these are true:
     ///
-    /// - The node has restarted only once since. A crash can lose the last messages, and their numbers are then reused.
-    ///   To detect reuse, the node needs to know where the log ended at the restart, and it remembers this only for the
-    ///   latest restart.
-    /// - None of the topic's partitions has been removed from the indexes, because a removal shifts the numbers at the
-    ///   next restart. This is guaranteed if the log has never removed an epoch, or if the topic is younger than
+    /// - The node has restarted only once since that process ran. A crash can lose the last messages, and their numbers
+    ///   are then reused. To detect reuse, the node must know where the log ended at the restart. The node remembers
+    ///   this only for the latest restart.
+    /// - The indexes still hold all of the topic's partitions. Removing a partition shifts the numbers at the next
+    ///   restart. No partition can be missing if the log still remembers all epochs, or if the topic is younger than
     ///   `epochMemory`.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }

@@ -28,8 +28,8 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
-        // Work on a local copy of the topic's index. If the read finds damaged messages, mark them in the copy and then
-        // store it back.
+        // Work on a copy of the topic's index. If the read finds damaged messages, they are marked in the copy, and the
+        // copy replaces the original.
         var topic = topics[key] ?? topics.empty
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // Epochs number a node's restarts. `completeOffset` says that the reader has all of the node's messages
-            // through `partition.origin.epoch`, and the log has removed them through `epoch`. The reader may have
-            // missed some only if the log has removed more epochs than the reader has seen.
+            // An epoch is one run of a node. `completeOffset` means that the reader has all of the node's messages up
+            // to the end of `partition.origin.epoch`. The log has removed the node's messages up to the end of `epoch`.
+            // So the reader can have missed messages only if `epoch` is the later of the two.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)

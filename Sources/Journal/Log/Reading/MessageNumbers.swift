@@ -8,12 +8,12 @@ import Model
 /// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offset of each old partition that the log has removed from its indexes. The messages of these
-    /// partitions still count when message numbers are computed.
+    /// The last offset of each old partition that is no longer in the log's indexes. Message numbers still count the
+    /// messages of these partitions.
     private let forgotten: Cursor
 
-    /// - Parameter heads: the last offset of each partition that this process has seen, including partitions that have
-    ///   since been removed from the indexes.
+    /// - Parameter heads: the last known offset of each partition. This includes old partitions that the log has
+    ///   removed from its indexes since this process started.
     init(topic: MessageIndex, heads: Cursor, epochs: Epochs) {
         self.topic = topic
         forgotten = Cursor(
@@ -23,8 +23,8 @@ struct MessageNumbers {
             })
     }
 
-    /// Counts the topic's messages up to the local sequence number `sequence`. The count includes all messages that
-    /// were dropped from the start of a partition, whatever their sequence numbers.
+    /// Counts the topic's messages up to the local sequence number `sequence`. Messages that were dropped from the
+    /// start of a partition always count, even if they came after `sequence`.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -40,8 +40,8 @@ struct MessageNumbers {
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped this message. `number(at:)` counts all dropped messages of the partition, so
-        // subtract those that came after this one.
+        // Retention has already dropped this message. The result of `number(at:)` includes all dropped messages of the
+        // partition, even those newer than this message. Subtract the newer ones.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
@@ -57,8 +57,8 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// Returns the cursor of a reader that has received all messages up to message number `number`. The cursor never
-    /// advances past the local sequence number `limit`.
+    /// Converts a message number to a cursor. The cursor marks all messages up to `number` as read, except those whose
+    /// local sequence number is above `limit`.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -72,16 +72,17 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops messages by timestamp, not by arrival order, so a message that arrived late may have been
-        // dropped unread. Rewind the cursor so that the message does not count as seen.
+        // Retention drops the messages with the oldest timestamps, even if they arrived recently. So it may have
+        // dropped a message that the reader has not seen. Move the cursor back, so that this message does not count as
+        // seen.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }
         return seen
     }
 
-    /// Returns `cursor` without the entries for partitions that the reader has finished and the log has since removed
-    /// from its indexes.
+    /// Returns `cursor` without the partitions that no longer matter. A partition is left out if the reader has read
+    /// all of it and the log has removed it from its indexes.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }

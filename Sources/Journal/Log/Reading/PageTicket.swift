@@ -10,8 +10,8 @@ package struct PageTicket: Sendable {
     /// Whether at least one message must be read from disk because it is not in memory.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }
 
-    /// Reads the messages. Returns nil if one is damaged or was moved or deleted by compaction. In that case, retry
-    /// with ``Log/read(_:at:)``, which can tell these causes apart.
+    /// Reads the messages. Returns nil if a message is damaged, or if compaction has moved or deleted it. In that case,
+    /// retry with ``Log/read(_:at:)``, which can tell these causes apart.
     package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
         var (page, window) = (page, FrameWindow())
         page.messages.reserveCapacity(items.count)

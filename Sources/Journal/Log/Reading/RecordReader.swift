@@ -5,7 +5,7 @@ struct RecordReader {
     /// How many bytes are read from disk at once.
     static let windowSize = 128 << 10
 
-    /// A record, or where it is on disk.
+    /// Either a record itself, or the record's location on disk.
     enum Item: Sendable {
         case record(Sequenced)
         case frame(FrameLocation)
@@ -29,7 +29,7 @@ struct RecordReader {
         self.defersDiskReads = defersDiskReads
     }
 
-    /// Adds the record of an entry to the page. Returns false if it is damaged.
+    /// Reads the record that an index entry points to, and adds it to the page. Returns false if the record is damaged.
     mutating func add(_ entry: Entry) throws(StorageError) -> Bool {
         guard let item = try item(of: entry) else { return false }
         items.append(item)
@@ -62,7 +62,7 @@ struct FrameWindow {
     private var file = ""
     private var range = 0..<0
     private var bytes: [UInt8] = []
-    /// The number of disk reads so far: one for each time the window moved to another part of a file.
+    /// The number of disk reads so far.
     private(set) var moves = 0
 
     /// Sets the window (the byte range to read from the file) so that it covers a frame. Does not read from the disk.

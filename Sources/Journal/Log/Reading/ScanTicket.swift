@@ -31,15 +31,15 @@ package struct ScanBuffer: Sendable {
     fileprivate let revision: Int
     fileprivate var steps: [(position: Int, length: Int, step: SegmentStep)] = []
 
-    /// Returns the buffered part of a segment. Returns nil if that part is not in the buffer, or if the segment has
-    /// been rewritten since the read was prepared.
+    /// Returns the part of a segment at `position`, if this buffer has it. Returns nil if the segment has been
+    /// rewritten since the ``ScanTicket`` was created.
     func step(of segment: Segment, at position: Int, length: Int) -> SegmentStep? {
         guard segment.number == self.segment, segment.revision == revision else { return nil }
         return steps.first { $0.position == position && $0.length == length }?.step
     }
 }
 
-/// The result of a scan that uses only data in memory.
+/// The result of trying to answer a scan from memory, without reading the disk.
 package enum ScanOutcome: Sendable {
     case chunk(JournalChunk)
     /// The scan needs data from the disk. The caller must perform the read that the ticket describes, and then scan

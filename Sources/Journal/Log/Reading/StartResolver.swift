@@ -31,18 +31,22 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// For tables, cursors are capped at this offset. Suppose that a reader gets version 5 of a row from node A, then
-    /// connects to node B, which has only version 4. B may send version 4 and overwrite the reader's newer value. With
-    /// the cap, B sends version 5 again as soon as B receives it.
+    /// If a cursor for a table is beyond this offset, the node moves the cursor back to it. Suppose that a reader gets
+    /// version 5 of a row from node A, then connects to node B, which has only version 4. B may send version 4 and
+    /// overwrite the reader's newer value. But B has moved the cursor back, so version 5 counts as unread. B sends that
+    /// version as soon as it arrives.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
     /// Finds the topic's newest `limit` messages. Returns the index at which they begin in each partition.
     ///
-    /// The search starts at the end of every partition and works in rounds. Each round peeks `step` entries back in
-    /// every partition, then moves back only in the partition where the peeked entry is newest. This cannot overshoot:
-    /// every other partition has fewer than `step` remaining entries newer than that entry.
+    /// The search keeps one index per partition, starting at the end. In each round, it looks at the entry that lies
+    /// `step` places before each index. It picks the newest of these entries, and moves only that partition's index
+    /// back to it.
+    ///
+    /// `step` is the number of messages still needed, divided by the number of partitions. So even if all partitions
+    /// moved back that far, the search would not take too many messages.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
@@ -72,9 +76,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A cursor can contain a summary entry: "the reader has everything that node A wrote before a given
-            // restart". Rows from A that reach this node late would then be skipped. To prevent that, replace the
-            // summary with the last offset that this node knows in each partition.
+            // A cursor can contain a summary: "the reader has everything that node A wrote before a given restart". But
+            // some of those rows may not have reached this node yet, and the reader would skip them when they arrive.
+            // So replace the summary with the last offset that this node knows in each partition.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

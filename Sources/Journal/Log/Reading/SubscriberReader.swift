@@ -39,8 +39,8 @@ struct SubscriberReader {
         }
     }
 
-    /// Finds the first message to read in a partition. Messages with a local sequence number of at most `after` count
-    /// as delivered, even if the cursor has not reached them.
+    /// Finds the first message to read in a partition. Skips the messages up to the offset `seen`, and also those up to
+    /// the local sequence number `after`.
     private static func walk(over partition: PartitionIndex, number: Int, seen: UInt64, after: UInt64) -> Walk {
         let next = partition.firstIndex { $0.offset > seen && $0.sequence > after }
         var seen = seen
@@ -85,8 +85,8 @@ struct SubscriberReader {
             if let numbers, isShown(entry) { page.numbers[entry.sequence] = numbers.number(at: entry.sequence) }
             page.reached = entry.sequence
         }
-        // If a partition has a gap before its next unread message, report the gap in this page. The next page then
-        // starts after the gap.
+        // Messages may be missing just before a partition's next unread message. Report such a gap now, so that the
+        // next page starts after the gap.
         for (index, walk) in walks.enumerated() {
             let partition = topic.partitions[walk.partition]
             reportGap(of: index, before: walk.next < partition.count ? partition[walk.next].offset : partition.head + 1)

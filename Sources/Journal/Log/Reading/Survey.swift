@@ -42,7 +42,7 @@ package struct SurveyPage: Sendable {
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor
-    /// The highest local sequence number that was considered for this page.
+    /// This page ignores all records after this local sequence number.
     package let through: UInt64
     package var isAtEnd = false
     /// The total number of messages in the topic.

@@ -27,7 +27,8 @@ extension Log {
     /// Whether a read found damage that has not been examined yet.
     package var hasSuspects: Bool { repairs.isEnabled && !repairs.suspects.isEmpty }
 
-    /// A counter that increases whenever reads that are waiting for a repair should be tried again.
+    /// A counter that tells the caller when to retry. Whenever it increases, retry every read that is waiting for a
+    /// repair.
     package var repairVersion: UInt64 { repairs.version }
 
     package var repairCounters: RepairCounters { repairs.counters }
@@ -79,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets `before` in each damaged part where it is still unset. `sequence` is the sequence number of the first
-    /// readable record after these parts.
+    /// Records that the damaged parts end before `sequence`, the first readable record after them. Parts whose end is
+    /// already known stay unchanged.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -161,8 +162,8 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// For each journal, the position of the last record read, and how many damaged byte ranges came before that
-    /// record.
+    /// For each journal: the position of the last record that was read, and the number of damaged byte ranges before
+    /// that record. A journal is the sequence of records that one process wrote to one slot.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRange] = []
 

@@ -8,8 +8,8 @@ package struct RepairSummary: Sendable, Equatable {
 }
 
 extension Log {
-    /// Buffers records that a peer sent to repair a damaged segment. They are written once peers have answered every
-    /// request for that segment.
+    /// Takes records that a peer sent to repair a damaged segment. The records stay in memory until all repair requests
+    /// for that segment are answered. Then they are written to disk.
     package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
@@ -17,8 +17,8 @@ extension Log {
         }
     }
 
-    /// Buffers each record for the next damaged segment that may have held it, searching after segment `number`. Drops
-    /// the record if there is no such segment.
+    /// For each record, finds a damaged segment after segment `number` that may have contained the record. Keeps the
+    /// record for the repair of that segment. If there is no such segment, drops the record.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
@@ -26,9 +26,11 @@ extension Log {
         }
     }
 
-    /// Finds the damaged segment in which a record from a peer belongs. If the topic's index lists the record as
-    /// damaged, that entry names the segment. Otherwise the result is the first damaged segment after segment `last`
-    /// that may have contained the record.
+    /// Finds the damaged segment in which a record from a peer belongs.
+    ///
+    /// If the topic's index marks the record as damaged, the segment number comes from the index. Otherwise, this
+    /// searches the damaged segments whose number is greater than `last`. It returns the first one that may have
+    /// contained the record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -68,9 +70,9 @@ extension Log {
         // Wake the reads that wait for this repair. Each will find that its records are either restored or lost.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // Each segment's header stores the length of the previous segment. The repair changes that length, and after a
-        // restart the mismatch could look like an unfinished write. A checkpoint prevents this by recording that the
-        // next segment is synced.
+        // The repair changes this segment's length, but the next segment's header still holds the old length. After a
+        // restart, that mismatch could look like an unfinished write. So first write a checkpoint, which records that
+        // the next segment is synced.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -131,7 +133,7 @@ extension Log {
         return RepairSummary(file: segment.name, records: placed.count)
     }
 
-    /// The damaged parts whose records are still missing but may exist on an unreachable member.
+    /// The damaged parts that cannot be repaired yet, because a member that may have their records is unreachable.
     private func missingParts(of damage: Repairs.Damage) -> [Repairs.Part] {
         let open = damage.missingRuns.filter { $0.state == .unavailable }
         return damage.parts.enumerated().filter { index, _ in open.contains { $0.parts.contains(index) } }
@@ -171,8 +173,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // There may be more records than free sequence numbers in this damaged part. Give priority to the records
-            // that cannot go into a later part.
+            // Each restored record needs a free sequence number, and this damaged part of the segment may have too few.
+            // So first place the records that cannot go into a later part.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -196,8 +198,8 @@ extension Log {
         )
     }
 
-    /// Returns the last damaged byte range in the log that may have held the record. Returns `limit` if no segment
-    /// after `limit.segment` has such a range.
+    /// Finds the last damaged place in the log where the record may have been stored. Searches only the segments after
+    /// `limit.segment`. If it finds nothing there, returns `limit`.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -257,8 +259,8 @@ extension Log {
         }
     }
 
-    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if an unreachable
-    /// member may still have its records.
+    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if the missing
+    /// records may still exist on an unreachable node.
     private mutating func keepUnavailable(
         _ damage: Repairs.Damage, of number: UInt32, _ holes: [(after: UInt64, before: UInt64)]
     ) {
@@ -282,8 +284,8 @@ extension Log {
     }
 }
 
-/// Identifies the last damaged byte range that may have held a recovered record, by segment and by index within that
-/// segment.
+/// The last place in the log where a recovered record may have been stored. `part` is the index of a damaged byte range
+/// within `segment`.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

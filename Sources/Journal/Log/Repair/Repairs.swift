@@ -2,9 +2,9 @@ import Model
 
 /// The damage in the log, and the records received to repair it.
 ///
-/// The log finds the damage and determines which records may be lost. The log's owner requests those records from peers
-/// and passes the result to the log. Until the result arrives, reads that need the records wait, and the log does not
-/// report the records to peers as permanently missing.
+/// The log finds the damage and determines which records may be lost. The node asks its peers for those records, and
+/// passes the answers to the log. Until then, any read that needs one of the records waits. The log also does not yet
+/// tell peers that the records are gone for good.
 struct Repairs: Sendable {
     /// The damage in one segment.
     struct Damage: Sendable {
@@ -17,8 +17,8 @@ struct Repairs: Sendable {
         /// Buffers a record from a peer, if there is room.
         mutating func addFound(_ record: Record) {
             let cost = RecordBuffer.cost(of: record)
-            // Limit how much data a peer can make this node buffer. The lost records were stored in the segment's
-            // damaged parts, so the limit is based on the size of those parts.
+            // A peer must not be able to fill this node's memory. The lost records once fitted into the damaged parts
+            // of the segment, so the size of those parts determines the limit.
             let room = parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
             guard foundBytes + cost <= room else { return }
             found.append(record)
@@ -33,18 +33,19 @@ struct Repairs: Sendable {
         }
     }
 
-    /// A damaged byte range of a file. The records in it had local sequence numbers between `after` and `before`.
+    /// A damaged byte range of a file. The lost records had local sequence numbers greater than `after` and less than
+    /// `before`.
     struct Part: Sendable, Equatable {
         var range: Range<Int>
         let after: UInt64
         var before: UInt64
     }
 
-    /// A range of consecutive records from one journal that may have been lost to damage.
+    /// A range of consecutive records from one journal. The records may be missing because a segment was damaged.
     struct MissingRange: Sendable {
         let run: AbsentRange
-        /// The damaged byte ranges that may have contained these records, as indices into the segment's
-        /// ``Damage/parts``.
+        /// Where in the segment the records of `run` may have been. The values are indices into ``Damage/parts``, the
+        /// list of damaged byte ranges.
         let parts: ClosedRange<Int>
         var state = State.requested
     }
@@ -75,11 +76,11 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .requested } })
     }
 
-    /// Checks whether a pending repair may still restore a record at the positions `from...to`. If so, the log must not
-    /// yet tell peers that these records are lost.
+    /// Checks whether a pending repair may still restore any of the writer's records `from...to`. If so, the log must
+    /// not yet tell peers that these records are lost.
     ///
-    /// - Returns: the lowest sequence number that a restored record could get in this log, or nil if no repair is
-    ///   pending for these positions.
+    /// - Returns: the lowest local sequence number that a restored record could get; nil if no repair is pending for
+    ///   these records.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
@@ -95,7 +96,7 @@ struct Repairs: Sendable {
     }
 }
 
-/// Counts damage and repairs since the log was opened.
+/// The totals of damage and repairs since the log was opened.
 package struct RepairCounters: Sendable, Equatable {
     /// The number of damaged parts found.
     package var partsFound: UInt64 = 0
@@ -105,7 +106,7 @@ package struct RepairCounters: Sendable, Equatable {
     package var segmentsRepaired: UInt64 = 0
     /// The number of bytes that the scrub (the background check for damage) has checked.
     package var bytesScrubbed: UInt64 = 0
-    /// How many times the scrub has checked the whole log.
+    /// How many times the background check for damage has read the whole log.
     package var passes: UInt64 = 0
 
     package init() {}

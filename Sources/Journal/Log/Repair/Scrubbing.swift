@@ -38,8 +38,8 @@ extension Log {
         }
     }
 
-    /// Applies the result of one step of the background check for damage, and advances to the next step. A segment with
-    /// new damage is marked for examination.
+    /// Applies the result of one step of the background check for damage, and advances to the next step. If the step
+    /// found new damage, the segment is marked so that the log examines it later.
     package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
         guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
             scrubbing.position = 0

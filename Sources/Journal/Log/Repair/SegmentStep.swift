@@ -2,7 +2,7 @@ import Model
 
 /// The result of one disk read from a segment: the bytes, and the batches and frames found in them.
 struct SegmentStep {
-    /// The bytes that were read. The byte ranges of the records in ``found`` index into this array.
+    /// The bytes that were read. The byte range of each record in ``found`` refers to this array.
     let bytes: [UInt8]
     /// The batch headers, frames and damaged ranges that were read, in file order. A batch that extends past the end of
     /// the read does not count as damage.

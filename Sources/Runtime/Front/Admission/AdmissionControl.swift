@@ -24,8 +24,9 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// Up to `connectionMargin` connections beyond a limit still get a permit, so that the node can send them an error
-    /// response. After that, this method returns nil, and the caller must close the connection at once.
+    /// When a limit is reached, `connectionMargin` more connections still get a permit, so that the node can send them
+    /// an error response. For any further connection, this method returns nil, and the caller must close the connection
+    /// at once.
     func accept(_ peer: NetworkAddress?) -> ConnectionPermit? {
         let address = peer.flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -78,8 +79,8 @@ final class AdmissionControl: Sendable {
         return true
     }
 
-    /// Counts a proxied HTTP request as one connection of the client behind the trusted proxy. Without this limit, one
-    /// client could use up all of the node's connections by sending slow requests through the proxy.
+    /// Counts an HTTP request from a trusted proxy toward the connection limit of the client that sent it. Otherwise,
+    /// one client could use up all of the node's connections by sending slow requests through the proxy.
     ///
     /// - Returns: the address to pass to ``endRequest(of:)`` when the request has finished; nil if the request is not
     ///   counted.

@@ -10,7 +10,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The latest retry time handed out so far. The next client to be refused is told to retry after this time.
+    /// The latest time at which any client was told to retry. The next refused client gets a later time.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {
@@ -24,7 +24,7 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // So many clients are waiting that the next free retry time is more than `longestDelay` away. Use a random
+            // So many clients are waiting that this one would have to wait longer than `longestDelay`. Give it a random
             // delay of up to `longestDelay` instead.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))

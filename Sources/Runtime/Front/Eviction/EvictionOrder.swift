@@ -1,4 +1,4 @@
-/// The estimated memory of one connection, and who is responsible for it.
+/// The estimated memory use of one connection, and whose quota it counts against.
 package struct ConnectionMemory: Sendable {
     package let owner: QuotaOwner
     package let address: NetworkAddress?
@@ -13,11 +13,11 @@ package struct ConnectionMemory: Sendable {
 
 /// Chooses the connections that a node closes when it is short of memory.
 ///
-/// A connection is ranked by the total memory of its user plus the total memory of its address. A client therefore
-/// cannot hide by spreading its memory over many connections, many users or many addresses. The largest connections of
-/// a user are closed first.
+/// To rank a connection, this type adds two totals: the memory of all connections of the same user, and the memory of
+/// all connections from the same address. So a client cannot hide by spreading its memory over many connections, many
+/// users or many addresses. The largest connections of a user are closed first.
 package enum EvictionOrder {
-    /// A connection with at least this many bytes counts as large.
+    /// A connection counts as large if it uses at least this many bytes of memory.
     static let largeBytes = 64 << 10
 
     /// Returns the indexes of the connections to close when the node's memory use (`used`) exceeds `limit`. The aim is
@@ -30,8 +30,8 @@ package enum EvictionOrder {
         let excess = used - limit + limit / 10
         let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
         guard chosen.isEmpty, isEmergency else { return chosen }
-        // The estimates say that connections are not causing the memory shortage, but estimates can be far too low. The
-        // node is about to run out of memory, so close large connections anyway.
+        // No connection was chosen, because their estimated sizes are too small to explain the memory shortage. But the
+        // estimates can be far too low, and the node is about to run out of memory. So close large connections anyway.
         let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
         return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
     }
@@ -43,15 +43,15 @@ package enum EvictionOrder {
     ///
     /// - Parameters:
     ///   - excess: how many bytes should be freed.
-    ///   - reserve: how many bytes all connections together may keep. If they use less, the shortage has another cause,
-    ///     and closing them would not help.
+    ///   - reserve: how many bytes the connections may always use in total. If they use less than this, no connection
+    ///     is chosen, because something else must be using up the memory.
     package static func choose(among connections: [ConnectionMemory], freeing excess: Int, reserve: Int) -> [Int] {
         var owners: [QuotaOwner: Int] = [:]
         var addresses: [NetworkAddress?: Int] = [:]
         var scores: [(index: Int, score: Int)] = []
-        // Go from the smallest connection to the largest, and keep a running total for each user and each address. A
-        // connection's score is its user's total plus its address's total. Larger connections do not count towards the
-        // score, because they are closed first.
+        // A connection's score is the memory of its user plus the memory of its address. Both sums leave out larger
+        // connections, because those are closed first. So go from the smallest connection to the largest, and keep
+        // running totals.
         for index in connections.indices.sorted(by: { connections[$0].bytes < connections[$1].bytes }) {
             let connection = connections[index]
             let ofOwner = owners[connection.owner, default: 0] + connection.bytes
@@ -74,19 +74,19 @@ package enum EvictionOrder {
 /// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
 /// cause of the shortage.
 ///
-/// The first emergency occurs when memory use exceeds the limit by an eighth. Each further one requires more growth.
-/// This keeps the node from closing connections again and again when topics are what fills its memory.
+/// An emergency occurs when memory use exceeds the limit by an eighth. The next one occurs only if memory use grows
+/// again. Otherwise, a node whose memory is full of topics would keep closing connections in vain.
 package struct MemoryEmergency {
     private let limit: Int
-    /// The lowest use of memory since the last emergency; 0 before the first.
+    /// The lowest memory use measured since the last emergency, in bytes. It is 0 until the first emergency.
     private var lowest = 0
 
     package init(limit: Int) { self.limit = limit }
 
-    /// The use of memory above which there can be an emergency, in bytes.
+    /// An emergency can begin only when the process uses more than this many bytes of memory.
     var threshold: Int { limit + limit / 8 }
 
-    /// Takes a measurement in bytes, and returns whether it is a new emergency.
+    /// Returns whether a new emergency begins, given that the process now uses `used` bytes of memory.
     package mutating func isReached(at used: Int) -> Bool {
         lowest = min(lowest, used)
         guard used > threshold, used > lowest + limit / 32 else { return false }

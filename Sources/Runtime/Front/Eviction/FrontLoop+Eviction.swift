@@ -25,7 +25,7 @@ struct EvictionCandidate: Sendable {
 extension FrontLoop {
     /// The approximate memory of an idle connection, in bytes.
     private static let idleBytes = 4_096
-    /// How long the loop closes connections before it serves its other clients.
+    /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
     /// Estimates the memory of every connection and HTTP call on this event loop. This blocks the loop for the whole
@@ -67,7 +67,7 @@ extension FrontLoop {
         (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.heldBytes ?? 0
     }
 
-    /// Closes `targets` in order, for at most `evictionTime`. Returns those that it did not reach.
+    /// Closes `targets` in order, and stops when `evictionTime` has passed. Returns the remaining targets.
     func evict(_ targets: ArraySlice<EvictionTarget>) -> ArraySlice<EvictionTarget> {
         let end = NIODeadline.now() + Self.evictionTime
         var rest = targets
@@ -97,8 +97,8 @@ extension FrontLoop {
         closeAtOnce(context.channel)
     }
 
-    /// Discards an HTTP call's replies, and closes its session. If the client is still connected, it receives errors
-    /// instead.
+    /// Discards the replies that an HTTP call has collected, and closes its session. If the client is still connected,
+    /// it receives an error in place of each discarded reply.
     private func evictCall(_ connection: ConnectionID) {
         guard case .httpCall(let call)? = sessions.owner(of: connection) else { return }
         counters[.evicted] += 1

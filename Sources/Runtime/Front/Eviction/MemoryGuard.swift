@@ -6,12 +6,12 @@ import NIOCore
 /// eviction*.
 ///
 /// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
-/// has. The guard acts when the measured memory of the process exceeds the limit. It then uses estimates to choose the
-/// connections (``EvictionOrder``). The estimates cannot replace the measurement: their sum is too high, because
-/// connections share large messages.
+/// has. So the guard measures the memory of the whole process. If that exceeds the limit, the guard estimates how much
+/// each connection uses, and chooses which ones to close (``EvictionOrder``). Adding up the estimates would overstate
+/// the total, because connections share large messages.
 ///
-/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This protects against
-/// memory use that ``MemoryShares`` does not predict, such as topics with unusually long names.
+/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This is needed when they
+/// use more memory than ``MemoryShares`` predicts, for example because topic names are unusually long.
 struct MemoryGuard: Sendable {
     /// The memory limit of the process in bytes.
     let limit: Int
@@ -61,8 +61,10 @@ struct MemoryGuard: Sendable {
         }
     }
 
-    /// Returns free heap pages to the operating system. The result is the number of bytes still in use. It excludes
-    /// free memory that the allocator keeps, because the node can reuse that memory.
+    /// Returns free heap pages to the operating system.
+    ///
+    /// - Returns: the number of bytes still in use. Free memory that the allocator keeps is not counted, because the
+    ///   node can reuse it.
     private static func trimHeap() -> Int {
         malloc_trim(0)
         return min(Int(clamping: ProcessUsage.memory), roost_heap_in_use())

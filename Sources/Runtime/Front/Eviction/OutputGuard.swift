@@ -2,13 +2,13 @@ import Model
 
 /// Watches the node's memory while an event loop writes to its clients.
 ///
-/// Some connections need their own copy of a message, for example because they use TLS. A loop makes all copies of one
-/// message without a pause, so they could fill the memory before the ``MemoryGuard`` can act. The loop therefore
-/// measures the memory itself. In a ``MemoryEmergency``, it closes the connections that cannot send their output.
+/// Some connections need their own copy of a message, for example because they use TLS. The loop makes all these copies
+/// in one go. They could fill the memory before the ``MemoryGuard`` can act. So the loop measures the memory itself. In
+/// a ``MemoryEmergency``, the loop closes the connections that cannot send their output.
 package struct OutputGuard {
-    /// The memory is measured each time this many bytes have been written: 1 MiB.
+    /// The loop measures the memory each time it has written this many bytes to its clients: 1 MiB.
     package static let measuringInterval = 1 << 20
-    /// How long an emergency lasts if the memory does not shrink. Afterwards, the ``MemoryGuard`` has had time to act.
+    /// How long an emergency lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to act.
     package static let emergencyLength: Duration = .seconds(1)
 
     private var emergency: MemoryEmergency

@@ -88,9 +88,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Pass this notice to the protocol adapter now. If it waited, the client might resubscribe first, and the
-            // adapter would apply the old notice to the new subscription. The order is preserved, because the adapter's
-            // output goes to the end of the backlog.
+            // Pass this notice to the protocol adapter now. Otherwise the client might subscribe again first, and the
+            // adapter would apply the old notice to the new subscription. The client still gets everything in order,
+            // because the adapter's output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -118,8 +118,8 @@ extension ClientConnection {
     /// waiting messages are dropped. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // A batch that is shared with other connections may hold newer frames for this client. Move them into the
-        // backlog, so that they are dropped too. Otherwise, they would advance the client's cursor past the dropped
+        // Newer frames for this client may be waiting in a batch that several connections share. Move those frames into
+        // the backlog, so that they are dropped too. If the client received them, its cursor would skip the dropped
         // messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)

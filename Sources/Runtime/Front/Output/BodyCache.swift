@@ -18,15 +18,15 @@ package struct SharedBody {
 
     /// Returns the buffers of a final, unmasked WebSocket frame. The payload is `head`, then this body, then `tail`.
     ///
-    /// If the body is compressed, it is used as it is, and `head` and `tail` are added to its DEFLATE stream as
-    /// uncompressed blocks. This is valid because the body refers to no earlier data, and ends at a block boundary.
+    /// A compressed body is not compressed again. Instead, `head` and `tail` are placed around the body as uncompressed
+    /// DEFLATE blocks. This is valid because the body refers to no earlier data, and ends at a block boundary.
     package func frame(_ opcode: Opcode, head: [UInt8], tail: [UInt8]) -> [WireBytes] {
         var (sentHead, sentTail) = (head, tail)
         if isCompressed {
             sentHead = Self.storedBlocks(head)
-            // A compressed message ends with an empty block whose last four bytes are cut off (RFC 7692 §7.2.1). The
-            // body already ends that way. To append `tail`, restore those four bytes, add `tail`, and end with a new
-            // truncated block.
+            // Every compressed message ends with an empty DEFLATE block, minus that block's last four bytes (RFC 7692
+            // §7.2.1). The body ends that way too. So put the four bytes back, append `tail`, and then add the same
+            // kind of ending again.
             if !tail.isEmpty { sentTail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
@@ -63,9 +63,11 @@ package struct SharedBody {
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
-    /// The maximum size of the cache: 16 MiB. The size includes both the encoded bodies and their original messages.
-    /// Above this size, the oldest bodies are dropped. The newest body always stays. A body counts with its
-    /// uncompressed size, because the metrics show when a dropped body is encoded again.
+    /// The maximum size of the cache: 16 MiB, counting both the encoded bodies and their original messages. Above this
+    /// size, the oldest bodies are dropped. The newest body always stays.
+    ///
+    /// The cache counts the uncompressed size of each body. Otherwise an attacker could learn compressed sizes from the
+    /// metrics, which show when the cache has overflowed. See ``WireBytes`` for why these sizes must stay secret.
     package static let byteLimit = 16 << 20
 
     private struct Entry {

@@ -47,12 +47,12 @@ extension ClientConnection {
     }
 
     private func sendOrScheduleQueue() {
-        // While the connection opens, its output may be held back (`isOutputHeld`), and there is no backpressure. Send
-        // the output once it is too large, so that it cannot grow without limit.
+        // While the connection opens, its output may be held back (`isOutputHeld`). Nothing else limits the size of
+        // that output, so release it as soon as it exceeds the threshold.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if the queue is empty now, because only a flush refills the loop's compression budget.
-        // Once that budget runs out, messages are sent uncompressed.
+        // Request a flush even if the queue is empty now. The loop may compress only a limited amount between two
+        // flushes. Without a flush, it would reach that limit and send later messages uncompressed.
         needsFlush()
     }
 

@@ -29,13 +29,13 @@ final class DirectSender {
     /// Stops direct sends to a connection's socket.
     func disallow(_ connection: ConnectionID) { allow(connection, Self.noDirectSend) }
 
-    /// Sends a batch of frames to the members of a subscriber list. This is the inner loop of fan-out.
+    /// Sends a batch of frames to the connections on a subscriber list. This is the inner loop of fan-out.
     ///
-    /// It serves the members that use the encoding `form` and are waiting for this batch. It marks them in `batches` as
-    /// no longer waiting.
+    /// Only connections that use the encoding `form` and are waiting for this batch are included. The method notes in
+    /// `batches` that they are no longer waiting.
     ///
     /// - Returns: `sent` is the number of sockets that accepted all bytes. `rest` lists the other connections, each
-    ///   with the result of its send. The result is nil if the connection does not allow direct sends.
+    ///   with a ``DirectSendOutcome``. The outcome is nil if the connection does not allow direct sends.
     func send(
         _ bytes: UnsafeRawBufferPointer, to members: Hub.List, of list: ListID, in form: WireForm.Index,
         batches: inout SharedBatches

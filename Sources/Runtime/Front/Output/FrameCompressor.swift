@@ -1,8 +1,8 @@
 import NIOCore
 import WebSocket
 
-/// Creates the WebSocket frames of one loop. It compresses a frame if the client negotiated compression and the result
-/// is smaller. Confined to its loop.
+/// Creates WebSocket frames. It compresses a frame if the client negotiated compression and the result is smaller. Each
+/// event loop has its own compressor, which no other loop may use.
 struct FrameCompressor: ~Copyable {
     /// How many bytes a loop may compress between two flushes: 4 MiB, which can take 0.2 s. Once this budget is used
     /// up, messages are sent uncompressed (RFC 7692 §6), so that a burst does not block the loop.
@@ -51,7 +51,7 @@ struct FrameCompressor: ~Copyable {
         return compressed.count < message.count ? compressed : nil
     }
 
-    /// Creates a final, unmasked WebSocket frame that contains `payload`.
+    /// Creates an unmasked WebSocket frame that holds all of `payload`, with the FIN bit set.
     private mutating func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
         header.removeAll(keepingCapacity: true)
         FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: payload.count, into: &header)

@@ -9,8 +9,8 @@ import Synchronization
 package final class FrameExchange: Sendable {
     /// The number of frames that the cache can hold.
     static let cellCount = 128
-    /// Maximum size of a cached frame in bytes. With this limit, the whole cache takes at most 8 MiB. Each loop encodes
-    /// larger frames itself. The limit applies to the uncompressed size, because the metrics count those encodings.
+    /// The maximum size of a cached frame in bytes, measured before compression. With this limit, the whole cache takes
+    /// at most 8 MiB. Larger frames are not cached, so each loop encodes them itself.
     static let frameLimit = 65_536
 
     private let cells: [Cell]
@@ -32,7 +32,7 @@ package final class FrameExchange: Sendable {
         Int((sequence &+ UInt64(form.number) &* 43) % UInt64(cellCount))
     }
 
-    /// Returns a message in the encoding `form`, from the cache or by calling `encode`.
+    /// Returns a message in the given encoding. Calls `encode` only if the result is not cached.
     ///
     /// If another loop is encoding the same message, this call waits for the result.
     func bytes(of sequence: UInt64, in form: WireForm, encode: () -> WireBytes) -> WireBytes {

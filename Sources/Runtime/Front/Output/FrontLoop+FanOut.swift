@@ -39,8 +39,8 @@ extension FrontLoop {
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
         var bytes = event.bytes
         if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
-            // Building a frame with the subscription ID would copy the message. To avoid a large copy, queue a large
-            // message and the text around it as separate buffers.
+            // Building one frame with the subscription ID would copy the message. A large message is too costly to
+            // copy, so queue the message and the text around it as separate buffers.
             guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
             bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
         }
@@ -49,7 +49,8 @@ extension FrontLoop {
         client.writeEnding(of: event.item)
     }
 
-    /// Returns the list's unsent batch, and opens one if necessary. Returns nil if no subscriber can use a batch.
+    /// Returns the unsent batch of output that the subscribers in `list` share. Creates the batch if necessary. Returns
+    /// nil if none of these subscribers can use a batch.
     private func batch(for members: Hub.List, of list: ListID) -> SharedBatch? {
         guard members.formsInUse.contains(where: { encoder.isBatched($0) }) else { return nil }
         if let batch = batches[list] { return batch }

@@ -16,8 +16,8 @@ extension FrontLoop {
         }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // The list's unsent batch contains messages that were published before this connection subscribed, so the
-        // connection must not get that batch.
+        // The subscribers in this list may share a batch of unsent messages. Those messages were published before this
+        // connection subscribed, so it must not get them.
         batches[list]?.exclude(connection)
     }
 

@@ -6,7 +6,8 @@ import WebSocket
 /// the message has been written to all of them.
 struct SharedEvent {
     let item: Sequenced
-    /// The bytes that every subscriber gets. Nil if each frame contains its own subscription ID (``WireForm/branch``).
+    /// The bytes that every subscriber gets. Nil if the bytes differ because they include each subscriber's
+    /// subscription ID (``WireForm/branch``).
     let bytes: WireBytes?
     /// Caches the encoded message for subscribers whose frames contain a subscription ID.
     fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
@@ -44,7 +45,7 @@ final class MessageEncoder {
         return WireForm.Index(forms.count - 1)
     }
 
-    /// Takes the wire form at index `form`, replaces its event encoding, and returns the index of the result.
+    /// Returns the index of the ``WireForm`` that is the same as `form`, except that it uses `encoding`.
     func index(of form: WireForm.Index, with encoding: EventEncoding) -> WireForm.Index {
         index(of: forms[Int(form)].with(encoding))
     }
@@ -74,8 +75,8 @@ final class MessageEncoder {
         return SharedEvent(item: item, bytes: bytes)
     }
 
-    /// Returns a frame that contains the message and the ID of one subscription. Caches the encoded message and the
-    /// frame in `event`, so that other subscriptions can reuse them.
+    /// Returns a frame that contains the message and the ID of one subscription. The `event` argument caches the
+    /// encoded message and the frame, so that other subscriptions can reuse them.
     func frame(
         of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> WireBytes {

@@ -9,15 +9,16 @@ import NIOCore
 struct Outbound {
     /// If the queue has more bytes than this, it is sent at once, without waiting for the next flush.
     static let queueLimit = 65_536
-    /// If the queue has more buffers than this, it is sent at once, without waiting for the next flush. The number is
-    /// limited because even small buffers need memory.
+    /// If the queue holds more buffers than this, they are sent at once, without waiting for the next flush. Even a
+    /// small buffer costs memory, so the number of buffers needs a limit.
     static let pieceLimit = 256
 
     /// Frames smaller than this many bytes are combined into one write when they go through the NIO channel.
     static let shortWrite = 4_096
 
-    /// TLS encrypts at most this many bytes at once. NIOSSL never shrinks the buffer for the result, so a connection
-    /// would otherwise keep the size of its largest message. With the overhead of TLS, a step fits into 64 KiB.
+    /// The maximum number of bytes to encrypt at once. NIOSSL never shrinks its output buffer. Without this limit, each
+    /// connection would keep a buffer as large as its largest message. The value leaves room for the overhead of TLS,
+    /// so that the output fits into 64 KiB.
     static let encryptionStep = 60 << 10
 
     /// The socket for direct writes; nil for TLS.

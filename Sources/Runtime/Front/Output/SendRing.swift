@@ -93,8 +93,8 @@ package final class SendRing {
             guard result >= 0 || result == -EINTR else { break }
         }
         guard left > 0 else { return }
-        // The kernel did not accept the remaining entries, for example for lack of memory. Reset the ring. Otherwise a
-        // later call would send those entries.
+        // The kernel did not accept the remaining sends, for example for lack of memory. They are still in the io_uring
+        // queue, and the next call would submit them. To prevent this, create a new queue.
         io_uring_queue_exit(ring)
         isClosed = !Self.open(ring)
     }

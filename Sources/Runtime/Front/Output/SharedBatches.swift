@@ -14,7 +14,7 @@ struct SharedBatches {
     private var batches: [SharedBatch?] = []
     /// The subscriber lists for which a batch was started since the last flush, oldest first.
     private var opened: [ListID] = []
-    /// Maps a connection's index to a subscriber list. At the next flush, the connection gets that list's batch.
+    /// For each connection, the subscriber list whose batch of messages the connection will receive at the next flush.
     private var awaited: [ListID?] = []
 
     /// The unsent batch of a subscriber list; nil if the list has none.
@@ -28,12 +28,12 @@ struct SharedBatches {
         return batch
     }
 
-    /// Removes and returns the open batch of a list.
+    /// Removes and returns the batch that is being collected for a list of subscribers.
     mutating func close(_ list: ListID) -> SharedBatch? {
         Int(list.index) < batches.count ? batches[Int(list.index)].take() : nil
     }
 
-    /// Returns the lists whose batches were opened since the last call.
+    /// Returns the subscriber lists that got a new batch since the last call.
     mutating func removeOpened() -> [ListID] {
         defer { opened = [] }
         return opened

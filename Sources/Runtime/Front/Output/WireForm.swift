@@ -11,19 +11,21 @@ import WebSocket
 /// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. Large messages are an exception:
 /// connections share their encoded bodies through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
-    /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
+    /// A WebSocket frame. It is compressed unless `window` is nil. All subscribers with the same wire form get the same
+    /// bytes.
     case frame(EventEncoding, window: DeflateWindow?)
     /// The encoded message alone, for plain TCP. All subscribers with the same form get the same bytes.
     case unframed(EventEncoding)
-    /// An event in a streamed HTTP response. All subscribers with the same encoding share the event's text. Each
-    /// subscriber then gets its own suffix (``StreamDialect/ending(of:)``).
+    /// An event in a streamed HTTP response. Subscribers with the same encoding get the same text, followed by a suffix
+    /// that is written separately for each subscriber (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
     /// A WebSocket frame that contains a subscription ID (``BranchForm``). The message is encoded once, and then
     /// wrapped in a prefix and a suffix for each subscription. Subscriptions with the same prefix, suffix and
     /// compression share the whole frame.
     ///
-    /// This case does not store the prefix and suffix. If it did, every ID that a client chooses would create a new
-    /// form. That would fill the ``MessageEncoder``'s table of forms, which is limited in size and never shrinks.
+    /// The prefix and suffix are not part of this enum value. Otherwise, each subscription ID would need its own entry
+    /// in the table of ``MessageEncoder``. Clients could then fill that table, which has a size limit and never
+    /// shrinks.
     case branch
 
     /// The index of a form in the ``MessageEncoder``'s table of forms.

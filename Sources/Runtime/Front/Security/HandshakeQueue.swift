@@ -4,17 +4,17 @@ import DequeModule
 /// when the loop must pause this work to serve its other sockets.
 ///
 /// Client addresses take turns, so one address cannot delay the others by more than a few steps. A handshake counts as
-/// *answered* once the node has sent its first bytes to the client. Answered handshakes have priority over new ones.
-/// Otherwise, in a reconnect storm, an answered handshake would wait behind all new ones and time out, and the work
-/// already done for it would be wasted.
+/// *answered* once the node has sent anything to the client. Answered handshakes have priority over new ones.
+/// Otherwise, when many clients reconnect at once, an answered handshake would wait behind all new ones and time out.
+/// The work already done for it would be wasted.
 ///
 /// Each connection is in the queue at most once. A closed connection is removed only when it reaches the front of the
 /// queue. That takes a bounded time, because each handshake ahead of it either runs or times out.
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// Handshakes in progress have priority over new ones. After this many consecutive steps for handshakes in
-    /// progress, a new handshake gets one step.
+    /// How many steps of ongoing handshakes may run in a row while a new handshake is waiting. The new handshake then
+    /// gets one step.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()

@@ -66,7 +66,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var sniffer: Sniffer?
     /// The input that is buffered while this connection waits for the scheduler.
     private var held: ByteBuffer?
-    /// The time that TLS has spent on expensive reads since the last report to the scheduler.
+    /// Time that TLS has spent on input, and that the ``HandshakeScheduler`` has not counted yet. Only reads that took
+    /// longer than ``expensiveRead`` are included.
     private var debt = Duration.zero
     /// Whether this connection is in the scheduler's queue.
     private var isWaiting = false
@@ -76,8 +77,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var isAnswered = false
     /// Whether a read from the socket is postponed until the scheduler runs this connection's next step.
     private var isReadHeld = false
-    /// The size of the buffer in which TLS encrypts, in bytes. NIOSSL never shrinks this buffer, and ignores its own
-    /// setting `maximumPreservedOutboundBufferCapacity`.
+    /// The size of NIOSSL's buffer for encrypted output, in bytes. NIOSSL never shrinks this buffer, even if
+    /// `maximumPreservedOutboundBufferCapacity` is set.
     private var outputCapacity = 0
 
     init(scheduler: HandshakeScheduler, address: NetworkAddress?, sniffer: Sniffer) {
@@ -123,15 +124,15 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     func read(context: ChannelHandlerContext) {
-        // During the handshake, keep reading even while waiting for the scheduler, so that TLS gets a complete
-        // handshake message in the next step.
+        // During the handshake, keep reading from the socket while the connection waits for its turn. When the turn
+        // comes, TLS can then process a complete handshake message.
         let hasRoom = sniffer != nil && held?.readableBytes ?? 0 < Self.heldLimit
         if isWaiting, !hasRoom { isReadHeld = true } else { context.read() }
     }
 
     func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
-        // If the handshake had to wait for other connections, the delay was not the client's fault. Restart the timeout
-        // when the node sends its first bytes, so that the client gets the full time to finish the handshake.
+        // If this handshake had to wait for other connections, the client is not to blame for the delay. So restart the
+        // timeout when the node first answers. The client then has the full time to finish the handshake.
         if !isAnswered, wasDelayed { sniffer?.restartTimeout() }
         isAnswered = true
         outputCapacity = max(outputCapacity, unwrapOutboundIn(data).capacity)
@@ -139,7 +140,7 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     /// Passes the buffered input to TLS, and resumes reading from the socket. Returns the time that TLS needed for this
-    /// input, plus the time of earlier expensive reads (``debt``).
+    /// input, plus any earlier time that has not been counted yet (``debt``).
     fileprivate func runStep() -> Duration {
         isWaiting = false
         var time = debt

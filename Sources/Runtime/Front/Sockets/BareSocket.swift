@@ -9,16 +9,16 @@ protocol SocketReader: AnyObject {
 
     /// Called when the socket has closed. It is not called if a NIO channel has taken over the socket.
     ///
-    /// - Parameter permit: counts the connection toward the connection limits. The implementation must call `end()` on
-    ///   it.
+    /// - Parameter permit: the connection's permit. The implementation must call `permit.end()`. Until then, the
+    ///   connection counts toward the connection limits.
     func socketClosed(wasReset: Bool, permit: ConnectionPermit)
 }
 
 /// A client's socket without a NIO channel. Confined to its loop.
 ///
 /// Every connection starts with a bare socket, which needs far less memory and CPU time than a channel. A bare socket
-/// cannot buffer output and has no handlers. So it moves to a channel for TLS, for HTTP, or when a client reads too
-/// slowly. It never moves back.
+/// cannot buffer output and has no handlers. So the connection gets a channel if it uses TLS or HTTP, or if the client
+/// reads too slowly. It then keeps the channel until it closes.
 final class BareSocket: PolledSocket {
     let descriptor: CInt
     private var isReading = true
@@ -85,8 +85,9 @@ final class BareSocket: PolledSocket {
         reportEnd(to: reader, wasReset: wasReset)
     }
 
-    /// Passes the socket to a new channel, and registers that channel and the permit with the loop. When this method
-    /// returns, either the handlers are in the channel's pipeline, or the socket has closed.
+    /// Hands the socket over to a new SwiftNIO channel. The event loop then tracks the channel and its
+    /// ``ConnectionPermit``. When this method returns, either the handlers are in the channel's pipeline, or the socket
+    /// has closed.
     func moveToChannel(with handlers: [any ChannelHandler]) {
         guard let reader = detach() else { return }
         var channel: (any Channel)?

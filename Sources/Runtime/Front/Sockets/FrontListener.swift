@@ -42,7 +42,7 @@ package struct FrontListener: Sendable {
         let front = fronts[0]
         let bootstrap = ServerBootstrap(group: front.eventLoop)
             .serverChannelOption(.backlog, value: backlog)
-            // The `Acceptor` accepts the connections, not the channel.
+            // Keep the channel from accepting connections. The `Acceptor` does that.
             .serverChannelOption(.autoRead, value: false)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             // Accepted sockets inherit this option.

@@ -3,12 +3,12 @@ import Model
 
 /// Decides which connection may process its postponed input next.
 ///
-/// Connections are grouped into classes by cost, which is the expected time to process their input. Every class gets
-/// the same share of time, and the connections within a class take turns. So a cheap request does not wait for
-/// thousands of costly ones, and costly ones still make progress.
+/// The *cost* of a connection is the expected time to process its input. Connections with a similar cost form a class.
+/// Every class gets the same share of time, and the connections within a class take turns. So a cheap request does not
+/// wait for thousands of costly ones, and costly ones still make progress.
 package struct InputQueue<Connection> {
-    /// Input that costs less than this time belongs to the cheapest class. The limit doubles from each class to the
-    /// next. The last class has no limit.
+    /// The cost limit of the cheapest class. Each further class has twice the limit of the previous one, except that
+    /// the last class has no limit.
     private static var lowestCost: Duration { .microseconds(64) }
     private static var classCount: Int { 16 }
 
@@ -18,7 +18,7 @@ package struct InputQueue<Connection> {
     }
 
     private var classes = Array(repeating: CostClass(), count: classCount)
-    /// The class of the connection that ``next()`` returned last.
+    /// An index into `classes`: the cost class of the connection that ``next()`` returned most recently.
     private var current = 0
     /// The lowest `timeUsed` of any class that has waiting connections. ``next()`` updates it.
     private var baseline = Duration.zero
@@ -30,13 +30,14 @@ package struct InputQueue<Connection> {
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
-        // An idle class of connections uses no time, so its `timeUsed` falls behind. Raise the value to the baseline.
-        // Otherwise, the class would starve the other classes until it has caught up.
+        // While a cost class has no waiting connections, its `timeUsed` falls behind that of the other classes. Raise
+        // it to `baseline`. Otherwise, this class would get every turn until it had caught up.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
         classes[index].waiting.append(connection)
     }
 
-    /// Removes and returns the connection that runs next. Afterwards, call ``count(_:)`` with the time that it took.
+    /// Removes and returns the connection that runs next. After the connection has run, pass the elapsed time to
+    /// ``count(_:)``.
     package mutating func next() -> Connection? {
         var best: Int?
         for index in classes.indices where !classes[index].waiting.isEmpty {
@@ -50,7 +51,7 @@ package struct InputQueue<Connection> {
     package mutating func count(_ time: Duration) { classes[current].timeUsed += time }
 }
 
-/// The time that a connection has recently used for its input. The value halves every second.
+/// How much time the loop has recently spent on one connection's input. The value halves every second.
 struct RecentUsage {
     private var microseconds: UInt32 = 0
     private var second: UInt32 = 0

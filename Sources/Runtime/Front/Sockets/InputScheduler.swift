@@ -67,12 +67,13 @@ final class InputScheduler {
     }
 
     private func countImmediate(_ time: Int64) {
-        // Reset the time at the end of this iteration. NIO runs submitted tasks after it has served all ready sockets.
+        // Set `immediateTime` back to 0 at the end of this loop iteration. NIO runs the closure after it has served all
+        // ready sockets.
         if immediateTime == 0 { eventLoop.assumeIsolated().execute { self.immediateTime = 0 } }
         immediateTime += time
     }
 
-    /// Calls ``ScheduledInput/runTurn()`` once, when it is the connection's turn.
+    /// Queues a connection. When its turn comes, the scheduler calls ``ScheduledInput/runTurn()`` once.
     func enqueue(_ connection: any ScheduledInput, waitingBytes: Int) {
         queue.append(connection, cost: connection.usage.time(at: now) + Self.costPerByte * waitingBytes)
         scheduleRound()

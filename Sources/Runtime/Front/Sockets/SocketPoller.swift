@@ -20,10 +20,14 @@ protocol PolledSocket: AnyObject {
 /// The poller adds the sockets to its own epoll instance. That instance becomes readable whenever one of the sockets is
 /// readable. NIO watches the instance's descriptor through a pipe channel.
 ///
-/// This needs a trick, because NIO reads from every readable descriptor, and an epoll instance cannot be read. After
-/// NIO has registered the descriptor, the poller uses `dup2` to point the descriptor at an eventfd, which can always be
-/// read. NIO still gets its events from the epoll instance (epoll(7), question 6), but reads from the eventfd. As a
-/// result, NIO calls `channelRead` exactly when a socket is ready.
+/// There is one problem: NIO tries to read from the descriptor, but an epoll instance cannot be read. The poller solves
+/// this in two steps:
+///
+/// 1. It lets NIO register the descriptor. From now on, NIO is woken by the epoll instance.
+/// 2. It calls `dup2`, so that the descriptor refers to an eventfd that can always be read. This does not affect the
+///    registration (epoll(7), question 6).
+///
+/// When a socket is ready, NIO wakes up, reads from the eventfd, and calls `channelRead`.
 final class SocketPoller: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundIn = Never
@@ -46,7 +50,7 @@ final class SocketPoller: ChannelDuplexHandler {
         epoll = try checked(epoll_create1(CInt(EPOLL_CLOEXEC)), "epoll_create1")
         let counter = try checked(eventfd(0, CInt(EFD_CLOEXEC | EFD_NONBLOCK | EFD_SEMAPHORE)), "eventfd")
         defer { Glibc.close(counter) }
-        // Each read subtracts 1 from the counter, so start with a value that never runs out.
+        // Each time NIO reads the eventfd, its counter drops by 1. Start so high that it never reaches 0.
         try checked(eventfd_write(counter, .max - 1), "eventfd_write")
         watched = try checked(fcntl(epoll, F_DUPFD_CLOEXEC, 0), "fcntl")
         let channel = try NIOPipeBootstrap(group: eventLoop)
@@ -111,7 +115,8 @@ final class SocketPoller: ChannelDuplexHandler {
     }
 
     func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
-        // Point the watched descriptor back at the epoll instance. Otherwise, NIO cannot unregister the descriptor.
+        // The descriptor that NIO watches now refers to the eventfd. Make it refer to the epoll instance again, or NIO
+        // cannot unregister it.
         if epoll >= 0 { try? replaceWatchedFile(with: epoll) }
         context.close(mode: mode, promise: promise)
     }

@@ -5,7 +5,7 @@ import NIOCore
 /// a connection can switch from direct access to a channel.
 enum Transport {
     case bare(BareSocket)
-    /// The context belongs to the last handler of the channel.
+    /// Access through a NIO channel. The value is the context of the channel's last handler.
     case channel(ChannelHandlerContext)
 
     /// The address of the other end of the socket.

@@ -17,8 +17,8 @@ final class BusLane {
     private var descriptor: Int32 = -1
     private var sealer: FrameSealer?
     private var queue = FrameQueue()
-    /// An encrypted frame that the socket has not accepted yet. It must be sent before all other frames, because
-    /// encryption has already given it a counter, and the receiver needs the counters in order.
+    /// An encrypted frame that the socket has not accepted yet. Frames are numbered when they are encrypted, and must
+    /// arrive in that order. So this frame must be sent before all others.
     private var sealed: (chunk: UnsafeMutableRawBufferPointer, plaintext: Int)?
     private var hello: LinkHello?
     private var helloPause: Duration

@@ -29,9 +29,9 @@ final class BusConnection {
 /// Anyone who reaches the port can connect. A connection authenticates by sending a frame that is encrypted with the
 /// cluster key. It must do so within ``BusSettings/authenticationTimeout``.
 ///
-/// At most ``BusSettings/unauthenticatedLimit`` connections may be unauthenticated. Above that limit, the port finds
-/// the address with the most unauthenticated connections, and closes the oldest of those connections. So if an attacker
-/// floods the port from a few addresses, only the attacker's own connections are closed.
+/// At most ``BusSettings/unauthenticatedLimit`` connections may be unauthenticated. If there are more, the port picks
+/// the address that has the most of them. It closes that address's oldest unauthenticated connection. So an attacker
+/// who floods the port from a few addresses loses only their own connections.
 final class BusPort {
     /// When the process runs out of file descriptors, the port closes an unauthenticated connection to free one. If
     /// there is no such connection, the port stops accepting connections for this long.
@@ -92,9 +92,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// If the peer now has too many connections, this closes the one that has been silent longest. However, connections
-    /// that have carried only handshake messages (hellos) are closed first, because an attacker could have replayed
-    /// those messages.
+    /// If the peer now has too many connections, one of its other connections is closed. The first choice is a
+    /// connection that has carried only handshake messages, because an attacker could have replayed those. If there are
+    /// several such connections, or none, the connection that has been silent longest is closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

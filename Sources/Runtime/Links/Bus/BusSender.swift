@@ -40,8 +40,8 @@ final class BusSender {
     /// Executes the queued commands, and sends a limited number of frames to each peer. Returns what to wait for next,
     /// or nil once the bus is closed.
     ///
-    /// - Parameter ready: the descriptors that the last poll reported as readable. nanomsg makes a descriptor readable
-    ///   when its socket can send again.
+    /// - Parameter ready: the descriptors of the sockets that can send again. Note that nanomsg signals this by making
+    ///   the descriptor readable, not writable.
     func advance(unblocking ready: [Int32]) -> Pause? {
         for lane in lanes.values where ready.contains(lane.pollDescriptor) { lane.unblock() }
         let now = LinkClock.now()

@@ -41,7 +41,7 @@ struct BusState {
     var commands: [Command] = []
     /// The size of each peer's send queue. An entry is created when the bus is asked to connect to the peer.
     var queues: [NodeID: Queue] = [:]
-    /// Ended sessions whose decryption state the receive thread has yet to remove.
+    /// Sessions that have ended. The receive thread must still remove their decryption state.
     var ended: [LinkEnd] = []
     /// Traffic and dropped frames.
     var counters = LinkCounters()
@@ -91,8 +91,7 @@ struct BusState {
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
         let outcome = sessions.apply(hello)
         if let peer = outcome.ended { ended.append(peer) }
-        // Open the session first. The answer to the peer's handshake message must contain the counter of the new
-        // session's first frame.
+        // Open the session before answering. The answer must tell the peer the number of the new session's first frame.
         if outcome.opened { commands.append(.opened(hello.sender)) }
         if outcome.answer { commands.append(.answer(hello)) }
         return outcome

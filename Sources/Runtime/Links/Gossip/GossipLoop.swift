@@ -55,8 +55,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Gossip never carries client messages, so the handshake need not check that a peer's largest message fits into
-        // a frame. `frameLimit: .max` turns that check off.
+        // Normally, the handshake checks that the peer's largest client message fits into a frame. Gossip carries no
+        // client messages, so `frameLimit: .max` turns that check off.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(
@@ -155,8 +155,8 @@ final class GossipLoop {
         }
     }
 
-    /// Counts a handshake message (hello) that was refused. Also reports the refusal to the owner if the likely cause
-    /// is a configuration error.
+    /// Counts a handshake message (hello) that was refused. If the likely cause is a configuration error, also emits a
+    /// `.refused` event, at most once per `refusalInterval`.
     private func refuse(_ reason: DropReason, from source: GossipAddress, at now: MonotonicTime) {
         counters.drop(reason)
         guard reason.isMisconfiguration, now >= refusalTime else { return }

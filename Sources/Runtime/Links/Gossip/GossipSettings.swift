@@ -17,8 +17,8 @@ package struct GossipSettings: Sendable {
     package var answerRate = 200
     /// Minimum interval between two reports of a refused handshake. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// After this many unanswered packets to a peer, the socket repeats the handshake with each further packet. Default
-    /// 4.
+    /// How many packets a peer may leave unanswered. After that, the socket sends a handshake message along with every
+    /// packet to this peer. Default 4.
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)

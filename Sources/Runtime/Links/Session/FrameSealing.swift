@@ -42,7 +42,7 @@ package final class FrameOpener {
     private let contexts: [(index: UInt8, context: OpeningContext)]
     private var replays: ReplayGuard
 
-    /// - Parameter firstCounter: the lowest counter that the peer uses in this session.
+    /// - Parameter firstCounter: the lowest frame number that the peer uses in this session.
     package init(
         identity: LinkIdentity, peer: LinkEnd, channel: LinkChannel, keys: ClusterKeyRing, firstCounter: UInt64
     ) {

@@ -21,17 +21,17 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case wrongCluster
     /// A handshake message (hello) passed authentication but has invalid fields.
     case malformed
-    /// Data from a peer process with which this node has no session. The peer or this node has restarted.
+    /// The data came from a peer process that has no session with this node. This happens after either side restarts.
     case staleBoot
-    /// A handshake message (hello) arrived late or was replayed. It answers a challenge that expired when this node
-    /// restarted or when a session ended.
+    /// A handshake message arrived late or was replayed. The message repeats a value that this node sent earlier, but
+    /// that value is no longer valid. Since then, this node has restarted or a session has ended.
     case staleEcho
     /// A handshake was refused, because the peer allows messages that are too large for this node to receive.
     case limitMismatch
-    /// A handshake message (hello) from a node that the bus was not asked to connect to.
+    /// A node sent a handshake message (hello), but it is not one of the peers that the bus should connect to.
     case stranger
-    /// The bus closed a connection before the other side had authenticated. Either authentication took too long, or the
-    /// bus needed room for other connections.
+    /// This node closed a bus connection before the other side had authenticated. Either authentication took too long,
+    /// or the node needed room for other connections.
     case unproven
     /// A handshake message (hello) was not answered because of the rate limit.
     case answerLimited
@@ -41,7 +41,7 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case queueFull
     /// Not sent: the frame is too large.
     case oversized
-    /// Not sent: the address is unknown, or the system rejected it.
+    /// Not sent: the peer's address is unknown, the operating system reported an error, or there are too many peers.
     case unreachable
 }
 

@@ -38,7 +38,7 @@ package struct LinkHello: Equatable, Sendable {
     package var echo: Echo?
     /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool
-    /// Every frame that the sender encrypts from now on has this counter or a higher one.
+    /// The sender numbers the frames that it encrypts. This is the lowest number that it will use from now on.
     package var firstCounter: UInt64
     /// The wire format versions that the sender can use. Two nodes need a common version to open a session.
     package var versions: WireVersions

@@ -32,7 +32,7 @@ package struct LinkIdentity: Sendable {
         self.versions = versions
     }
 
-    /// The ids of this node and of its current process, as they appear in sessions with peers.
+    /// Identifies this side of a session with a peer: the node's id, and the id of its current process.
     package var end: LinkEnd { LinkEnd(node: node, boot: boot) }
 }
 

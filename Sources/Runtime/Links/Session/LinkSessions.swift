@@ -2,16 +2,17 @@ import Model
 
 /// The handshakes and sessions with other nodes on one link (the bus or gossip).
 ///
-/// A handshake consists of three messages, called hellos. Each hello carries the id of the sender's process (its
-/// *boot*) and a challenge value (the *ticket*). An answer repeats these two values in its *echo*:
+/// A handshake consists of three messages, called hellos. Each hello carries two values of its sender: the *boot*,
+/// which identifies the sender's process, and the *ticket*, a challenge. When a node answers a hello, it also sends
+/// back the other node's two values. These are called the *echo*.
 ///
 /// 1. Node A sends a hello without an echo.
 /// 2. Node B answers, and echoes A's values. A opens the session.
 /// 3. Node A answers, and echoes B's values. B opens the session.
 ///
-/// A opens the session only if B's echo contains A's current boot and ticket, and B makes the same check. Tickets
-/// change when sessions open or end, so a replayed hello never opens or replaces a session. If the echo is missing or
-/// wrong, a node answers but stores nothing.
+/// A node opens the session only if the echo matches its current boot and ticket. Tickets change when sessions open or
+/// end, so a replayed hello never opens or replaces a session. If the echo is missing or wrong, a node answers but
+/// stores nothing.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. Gossip allows two sessions per
 /// peer: one for its process before a restart, and one for its new process. This lets the membership protocol check
@@ -61,8 +62,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. With a value of 1, a handshake is also
-    /// refused if the peer claims to have this node's id.
+    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. If only one session is allowed, this
+    /// node also refuses a peer that claims to have this node's id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -94,8 +95,8 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// Creates the first message of a handshake. If a session with the node already exists, the message also answers
-    /// the node's last challenge.
+    /// Creates the first message of a handshake. If a session with the peer already exists, the message also repeats
+    /// the challenge value from the peer's last handshake message.
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -168,8 +169,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// Returns the challenge value (ticket) that a peer must send back in a handshake. On the bus, a peer that has
-    /// restarted is challenged with the ticket of its old session.
+    /// Returns the ticket that a peer must send back in a handshake. On the bus, a peer may restart while this node
+    /// still has a session with it. The result is then the ticket of that old session.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -197,17 +198,15 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Makes room for a new session with `node`, and returns the evicted session, if any.
+    /// Makes room for a new session with `node`. Returns the session that was evicted, if any.
     ///
-    /// - If `node` has reached its own limit, one of its sessions is evicted.
-    /// - Otherwise, if the total limit is reached, a session with any node is evicted.
-    ///
-    /// In both cases, the session that has been silent longest is chosen.
+    /// If there are too many sessions with `node`, evicts one of those. Otherwise, if there are too many sessions in
+    /// total, chooses among all sessions. It always evicts the one that has been silent longest.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // There is no need to change `defaultTicket` here, as `forget` does. This handshake used the old session's
-            // challenge value, and removing that session already prevents a replay.
+            // Unlike `forget`, this code can leave `defaultTicket` unchanged. The handshake used the ticket of the old
+            // session. Once that session is removed, its ticket is invalid, so nobody can replay the handshake.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

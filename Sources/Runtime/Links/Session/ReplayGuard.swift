@@ -26,7 +26,7 @@ package struct ReplayGuard: Sendable {
         return taken[Int(bit / 64)] & (1 << (bit % 64)) == 0
     }
 
-    /// Records a counter. Call it only after ``admits(_:)`` has accepted it and the frame is verified.
+    /// Marks a counter as seen. First check the counter with ``admits(_:)``, and verify the frame.
     package mutating func record(_ counter: UInt64) {
         if taken != nil { mark(counter) }
         highest = max(highest, counter)

@@ -59,8 +59,8 @@ struct ColumnFinder {
     /// Declares the referenced field as a column of each topic that has the field. Returns false if the field was not
     /// found.
     ///
-    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. That rules out an alias, so
-    ///   the name can only be a message field.
+    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. If so, the query does not
+    ///   define the name as an alias, and the name must refer to a message field.
     private mutating func add(_ reference: SQLStatement.Reference, isMissing: Bool) throws(QueryStop) -> Bool {
         let owners = owners(of: reference)
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
@@ -87,7 +87,8 @@ struct ColumnFinder {
             return count + possible.count == owners.count
         }
         if count > 0 { return true }
-        // The name may be a field, or a column that the statement defines. Only SQLite can tell.
+        // The name may refer to a message field, but also to an alias or a subquery's column. In that case, treat it as
+        // a field only if SQLite has reported the name as missing.
         guard let first = possible.first, isMissing || !reference.mayBeOther else { return false }
         try add(first.column, first.name, to: first.owner)
         return true
@@ -106,7 +107,8 @@ struct ColumnFinder {
         }
     }
 
-    /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
+    /// Handles a column name that SQLite does not know. Searches all messages for a field with that name. Throws if the
+    /// query must be refused because there is no such field.
     mutating func resolve(_ name: String) throws(QueryStop) {
         // Match the end of the name, because SQLite may add the table, as in `orders.total`. Compare bytes: `hasSuffix`
         // compares characters, which takes quadratic time on input such as many flag emojis in a row.
@@ -167,7 +169,7 @@ struct ColumnFinder {
         }
         let sorted = names.keys.sorted()
         if let inner = sorted.first(where: { $0.hasSuffix("." + wanted) }) { return names[inner] }
-        // Very short names are similar to too many others.
+        // Suggest nothing for a very short name, because too many names are similar to it.
         guard wanted.utf8.count > 3 else { return nil }
         // Prefer names of similar length: swapped letters are a more common mistake than missing ones.
         let byLength = sorted.sorted { abs($0.utf8.count - wanted.utf8.count) < abs($1.utf8.count - wanted.utf8.count) }

@@ -65,8 +65,8 @@ final class QueryDatabase {
         case SQLITE_SELECT, SQLITE_RECURSIVE: return true
         case SQLITE_READ:
             let table = first.map { String(cString: $0) } ?? ""
-            // Allow reads with an empty column name (`second`), which only count rows. The table name cannot be checked
-            // for these, because it may be an alias.
+            // If the column name (`second`) is empty, SQLite only wants to count rows. Allow this without checking the
+            // table name, because the name may be an alias.
             if second.map({ $0.pointee == 0 }) ?? true { return true }
             let isTopic = schema.map { String(cString: $0) } == "temp" && !table.hasPrefix("sqlite_")
             if isTopic || table == "json_each" || table == "json_tree" { return true }

@@ -212,7 +212,8 @@ private struct GrowingText {
         return true
     }
 
-    /// Makes the buffer the result of the SQL function. SQLite takes ownership of the buffer and frees it.
+    /// Passes this buffer to SQLite as the result of the SQL function. SQLite takes ownership of the buffer and frees
+    /// it.
     func setResult(to context: OpaquePointer?) {
         bytes[count] = 0
         sqlite3_result_text(

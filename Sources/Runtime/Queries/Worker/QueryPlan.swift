@@ -89,8 +89,8 @@ final class QueryPlan {
     /// added and the statement is prepared again.
     private static let attempts = 64
 
-    /// Creates a database for the statement. If SQLite reports a missing column, finds it in the topics and tries
-    /// again.
+    /// Creates a database for the statement. If SQLite reports an unknown column, this method looks for the column in
+    /// the topics and tries again.
     private static func database(
         _ tables: [TopicTable], _ finder: inout ColumnFinder, _ text: String, progress: QueryProgress,
         settings: QuerySettings
@@ -117,8 +117,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The top-level field names of the messages in earlier columns. A column of whole messages contributes all its
-        /// field names.
+        /// Some columns hold a whole message. This set collects the top-level field names of those messages, for the
+        /// columns handled so far.
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -127,8 +127,8 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Collect this message's field names to detect clashes with later columns, as in a join. If the row
-                    // consists of just the key and the message, there are no later columns.
+                    // Remember this message's field names. In a join, a later column may hold another message with the
+                    // same names. Skip this work if the row has only two columns, the key and the message.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -156,12 +156,13 @@ final class QueryPlan {
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // Do not restore types in a compound query such as `UNION`, where one column can mix values from several
-        // topics. The key and message columns selected by `*` are still restored.
+        // In a compound query such as `UNION`, one column can mix values from several topics, so the original type is
+        // unknown. The exceptions are the key column and the message column that `*` selects.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)
-        // Clients of the Lenses SQL protocol expect the message key as a JSON value instead of text, so parse the key.
+        // In the Lenses SQL protocol, a message's key is a JSON value. Roost stores the key as text, so parse that
+        // text.
         guard asksForMessages, table.columns[origin.column].column == .key, case .text(let text) = restored,
             let key = try? JSONView(parsing: Array(text.utf8))
         else { return restored }

@@ -6,14 +6,14 @@ import Model
 /// After each report, the worker waits until the node lets it continue. That is how queries take turns, and how a slow
 /// client slows its query down.
 final class QueryProgress {
-    /// How long a worker runs before it reports, even without rows.
+    /// How long a worker runs before it sends a report to the node. The report is sent even if there are no new rows.
     private static let interval: Duration = .milliseconds(10)
 
     /// Why the query must stop. Set by callbacks from SQLite, which cannot throw.
     var stop: QueryStop?
     private let node: NodeConnection
-    /// Limits on the bytes that the query reads. `byteLimit` is the client's limit for the whole query. `passByteLimit`
-    /// is the node's limit for one execution of the statement.
+    /// Limits on the bytes that the query reads. A live query runs its statement many times. The client sets
+    /// `byteLimit`, which covers all runs together. The node sets `passByteLimit`, which covers one run.
     private let (byteLimit, passByteLimit): (Int?, Int)
     private var readings: [WorkerReport.Reading]
     private var (bytesRead, passBytes) = (0, 0)
@@ -64,8 +64,8 @@ final class QueryProgress {
         if rows.count >= allowance.rows || rowBytes >= allowance.bytes { report(.running) }
     }
 
-    /// Reports the end of the result. For a live query, returns when the statement must be executed again. Otherwise it
-    /// never returns.
+    /// Reports that the statement has produced all its rows. For a live query, this call blocks until the statement
+    /// must run again. For any other query, it never returns.
     func reportEndOfPass() {
         report(.passEnded)
         passBytes = 0

@@ -12,11 +12,11 @@ package enum QueryWorker {
     /// The command line argument that makes the `roost` program a worker.
     package static let argument = "query-worker"
 
-    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement.
+    /// The stack size in bytes: 1,024 times the maximum length of a statement.
     ///
-    /// For some statements, the depth of SQLite's recursion grows with the length of the text. For example, `VALUES`
-    /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
-    /// system allocates only the pages that are used.
+    /// SQLite parses and compiles statements recursively, so a long statement can need a deep stack. For example,
+    /// `VALUES` with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap,
+    /// because the system allocates only the pages that are used.
     private static let stackSize = SQLStatement.limit * 1_024
     /// A worker's OS memory limit, as a multiple of the query's memory limit. The margin covers memory that
     /// ``WorkerMemory`` does not count, such as parsed messages and heap fragmentation.
@@ -49,8 +49,8 @@ package enum QueryWorker {
     }
 
     private static func confine(_ settings: QuerySettings) {
-        // Load the time zone and seed SQLite's random generator now. Both read a file, and a confined worker cannot
-        // open files.
+        // SQLite's random generator and the time zone each need to read a file. Initialize them now, because the worker
+        // cannot open files once it is in its sandbox.
         tzset()
         var random: UInt8 = 0
         sqlite3_randomness(1, &random)

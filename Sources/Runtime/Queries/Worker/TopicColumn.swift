@@ -153,13 +153,13 @@ extension MessageRow {
     }
 }
 
-/// The kinds of values that one column has passed to SQLite. They are used to restore the original types after a sort,
-/// which turns booleans into numbers, and objects and arrays into text.
+/// Records which types of values occurred in a column. When SQLite sorts rows, it turns booleans into numbers, and
+/// objects and arrays into text. This set is used to restore the original types afterwards.
 struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The numbers 0 and 1, which SQLite cannot tell apart from booleans after a sort.
+    /// The column has contained the number 0 or 1. After a sort, these numbers look the same as booleans.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
     /// Strings that look like an object or an array.
@@ -181,15 +181,15 @@ struct ColumnKinds: OptionSet {
     /// quadratic time.
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
-    /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is
-    /// ambiguous.
+    /// Converts a value back to a boolean or to JSON. SQLite loses these two types when it sorts. Leaves the value
+    /// unchanged if its original type is uncertain.
     func restored(_ value: QueryValue) -> QueryValue {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
         case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
-            // Validate the text, because it may not come from a message: SQLite sometimes reports a topic's column as
-            // the source of a string literal, for example in `VALUES`.
+            // Check that the text is valid JSON, because it could be a string literal from the query. SQLite sometimes
+            // reports that such a literal came from a topic's column, for example in `VALUES`.
             QueryValue.isValidJSON(Array(text.utf8)) ? .json(Array(text.utf8)) : value
         default: value
         }

@@ -10,7 +10,7 @@ final class TopicCursor {
     private(set) var row: MessageRow?
     private(set) var number: Int64 = 0
     private var parsed: JSONView??
-    /// The most memory that this cursor has held, in bytes. It counts towards the query's limit.
+    /// The peak memory use of this cursor, in bytes. It counts towards the query's limit.
     private var reserved = 0
 
     init(_ table: TopicTable) {

@@ -8,9 +8,9 @@ struct TopicFields {
 
     /// What a name in a statement refers to.
     enum Finding {
-        /// The name refers to a metadata column, or to a field that was found in a message.
+        /// A metadata column, or a field that was found in a message.
         case column(TopicColumn, name: String)
-        /// The name may refer to a field, although no message examined so far has this field.
+        /// None of the messages examined so far has a field with this name, but other messages might.
         case possible(TopicColumn, name: String)
         /// The name is ambiguous: it matches several fields that differ only in case.
         case several([String])
@@ -27,7 +27,7 @@ struct TopicFields {
 
     mutating func read(_ row: MessageRow) {
         if let view = try? JSONView(parsing: row.payload) { messages.read(view) }
-        // Treat a key that is not JSON as a scalar, which has no fields.
+        // If the row's key is not JSON, treat it as a plain value without fields.
         if let key = row.key, let view = (try? JSONView(parsing: key)) ?? Self.text { keys.read(view) }
     }
 
@@ -59,8 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The statement may say `userid` where the messages searched so far say `userId`. Other messages may use
-            // the statement's spelling, so try that one first.
+            // The spelling can differ: the SQL statement says `userid`, but the messages searched so far say `userId`.
+            // Other messages may really say `userid`, so try the statement's spelling first.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -5,9 +5,9 @@ import Model
 
 /// The SQLite module for virtual tables (sqlite.org/vtab.html). Each table is a topic.
 ///
-/// The plan for reading a table is encoded as an integer (`idxNum`). The low bits are the flags `looksUp`, `hasFrom`
-/// and `hasUntil`. Bits 8 and above hold the column to look up. SQLite passes `filter` one argument per set flag, in
-/// this order.
+/// The plan for reading a table is encoded as an integer (`idxNum`). Bits 0, 1 and 2 are the flags `looksUp`, `hasFrom`
+/// and `hasUntil`. Bits 8 and above hold the column to look up. The `filter` callback gets one argument for each flag
+/// that is on, starting with the lowest bit.
 enum TopicModule {
     static let name = "topic"
     private static let looksUp: CInt = 1
@@ -115,8 +115,8 @@ enum TopicModule {
         if let (constraintIndex, column) = lookup(info, topic) {
             info.pointee.aConstraintUsage[constraintIndex].argvIndex = 1
             info.pointee.idxNum = looksUp | column << 8
-            // Lookups are cheap, because the index is built only once. The cost still grows with the topic's size,
-            // because a larger index needs more memory.
+            // A lookup is cheap, because the index is built only once. But a larger topic needs more memory for its
+            // index, so report a higher cost for larger topics.
             info.pointee.estimatedCost = 10 + rows * rows.squareRoot() / 1_000
             info.pointee.estimatedRows = sqlite3_int64(max(1, rows / 1_000))
             return SQLITE_OK

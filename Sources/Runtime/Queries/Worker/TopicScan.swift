@@ -39,8 +39,8 @@ struct TopicScan {
         }
     }
 
-    /// How many messages to request next: an estimate of how many almost fill a batch. Requesting more would waste log
-    /// lookups on messages that do not fit.
+    /// How many messages to request next. The estimate aims for a batch that is almost full. Requesting more would
+    /// waste time, because the log would look up messages that do not fit.
     private var nextLimit: Int {
         let target = MessageBatch.fullSize / 8 * 7
         let examined = batch.memorySize < MessageBatch.fullSize ? request.limit : count

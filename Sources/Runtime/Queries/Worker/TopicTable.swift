@@ -9,7 +9,7 @@ final class TopicTable {
     private static let smallSample = 16
 
     let name: String
-    /// The index of the topic in the worker's assignment.
+    /// The index of the topic in `WorkerAssignment.topics`.
     let number: Int
     /// The approximate number of messages in the topic.
     let total: Int
@@ -84,7 +84,8 @@ final class TopicTable {
     ///
     /// - Parameters:
     ///   - named: the columns that the SQL statement mentions by name.
-    ///   - fields: the message fields that `SELECT *` returns; nil if it returns the key and the whole message.
+    ///   - fields: the message fields that `SELECT *` returns. If nil, `SELECT *` returns the key and the whole
+    ///     message.
     func define(named: [(name: String, column: TopicColumn)], fields: [FieldPath]?) {
         columns = []
         var taken = Set(TopicColumn.common.map { $0.name.foldedSQLName })
@@ -173,8 +174,8 @@ final class TopicTable {
         return try fields(ofNewest: Self.sample).find(name)
     }
 
-    /// Searches all messages, oldest first, for fields with these names. Also records any other fields found along the
-    /// way.
+    /// Searches all messages, oldest first, for fields with these names. Any other fields that the search finds are
+    /// remembered too.
     func searchAllMessages(for names: [String]) throws(QueryStop) {
         var fields = try fields(ofNewest: Self.sample)
         var wanted = names.filter { !fields.has($0) }

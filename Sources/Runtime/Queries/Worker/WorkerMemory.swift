@@ -1,8 +1,8 @@
 import CSQLite
 import Glibc
 
-/// Counts a worker's memory: SQLite's allocations, and the messages that are kept outside of SQLite. The node decides
-/// whether the worker may have more.
+/// Counts a worker's memory: SQLite's allocations, and the messages that are kept outside of SQLite. When the worker
+/// needs more memory, it must ask the node.
 final class WorkerMemory {
     /// Memory is reserved in large portions, so that most allocations need no message to the node.
     private static let portion = 1 << 18

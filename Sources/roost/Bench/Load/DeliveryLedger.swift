@@ -21,14 +21,16 @@ struct DeliveryLedger {
     private let plan: LoadPlan
     /// The next expected message number, by subscriber and stream.
     private var expected: [UInt32]
-    /// The numbers of messages that were overtaken by a later message and may still arrive, by subscriber and stream.
+    /// The messages that a later message has overtaken, and that may still arrive. Holds one set of message numbers for
+    /// each subscriber and stream.
     private var missing: [Int: Set<UInt32>] = [:]
     private var faults = Faults()
 
     /// The number of published messages, by stream.
     private var published: [UInt32]
     /// One ring buffer for each pair of publisher and topic, indexed by the low bits of the message number. Each entry
-    /// holds how many subscribers still need the message, and its scheduled publish time.
+    /// describes one message. `remaining` is the number of subscribers that have not received it. `since` is the time
+    /// for which its publish was scheduled.
     private var open: [(remaining: Int32, since: UInt64)]
     private let ringBits: Int
 
@@ -104,7 +106,7 @@ struct DeliveryLedger {
         return true
     }
 
-    /// The final delivery errors. Messages that have not arrived count as lost.
+    /// Counts the delivery errors at the end of the run. A message that has not arrived by then counts as lost.
     func verdict() -> Faults {
         var faults = faults
         faults.lost = missing.values.reduce(0) { $0 + $1.count }

@@ -4,8 +4,8 @@ import WebSocket
 enum LoadPacing: Equatable, Sendable {
     /// Keeps at most this many messages in flight. A message is in flight until it has reached all subscribers.
     case window(Int)
-    /// Publishes this many messages per second. Latency counts from a message's scheduled time, even if it is sent
-    /// late.
+    /// Publishes this many messages per second. Latency is measured from the time when a message was due, even if the
+    /// message is sent late.
     case rate(Double)
 }
 

@@ -99,8 +99,8 @@ struct LoadClient: ~Copyable {
 
     // MARK: Sending
 
-    /// Adds one message to a publisher's send buffer, rotating through all pairs of publisher and topic. Returns false
-    /// if too many messages are in flight.
+    /// Adds one message to a publisher's send buffer. Each call uses the next pair of publisher and topic. Returns
+    /// false if too many messages are in flight.
     mutating func publish(since: UInt64) -> Bool {
         let stream = nextStream
         guard let number = ledger.next(stream) else { return false }

@@ -2,9 +2,9 @@ import Glibc
 
 /// The settings of a load test.
 struct LoadSettings: Sendable {
-    /// The broker addresses that publishers connect to. They are assigned round-robin.
+    /// The broker's addresses for publishers. The publishers are spread evenly over these addresses.
     var publisherAddresses: [ServerAddress]
-    /// The broker addresses that subscribers connect to. They are assigned round-robin.
+    /// The broker's addresses for subscribers. The subscribers are spread evenly over these addresses.
     var subscriberAddresses: [ServerAddress]
     /// The token for all connections; nil for none.
     var token: String?

@@ -1,7 +1,7 @@
 /// The NATS client protocol in binary frames.
 ///
-/// This client overlooks a ping that shares a frame with messages. A server with a short `ping_interval` may therefore
-/// close the connection during a long benchmark.
+/// If a frame contains both a ping and messages, this client does not answer the ping. A server with a short
+/// `ping_interval` may therefore close the connection during a long benchmark.
 struct NATSProtocol: LoadProtocol {
     let name = "nats"
     let subprotocol: String? = nil
