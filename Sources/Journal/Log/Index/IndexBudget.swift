@@ -60,6 +60,8 @@ package struct IndexBudget: Sendable {
     private var lastStep: UInt64 = 0
     private var measurement: Measurement?
     private var shortage = IndexShortage.nobody
+    /// Whether retention limits were applied after the last measurement began. Its result may then be too high.
+    private var isOutdated = false
 
     /// One pass over the topics, done in several steps. If an index is removed between two steps, another index moves
     /// into its slot, and the pass can miss the moved one. The next measurement corrects this.
@@ -75,16 +77,20 @@ package struct IndexBudget: Sendable {
     ///   a shared reserve for topic owners who use little memory.
     package init(limit: Int) { self.limit = limit }
 
-    /// Whether a measurement is unfinished. If so, call ``update(from:mayHaveShrunk:)`` again soon.
-    package var isMeasuring: Bool { measurement != nil }
+    /// Whether a measurement is unfinished or outdated. If so, call ``update(from:mayHaveShrunk:)`` again soon.
+    package var isMeasuring: Bool { measurement != nil || mustRepeat }
+
+    private var mustRepeat: Bool { isOutdated && shortage != .nobody }
 
     /// Measures the index's memory, one step per call. Does nothing unless a measurement is due or unfinished.
     ///
     /// - Parameter mayHaveShrunk: whether retention limits were applied since the last call.
     /// - Returns: the owners whose topics must now refuse messages, or nil if nothing has changed.
     package mutating func update(from log: Log, mayHaveShrunk: Bool) -> IndexShortage? {
+        if mayHaveShrunk { isOutdated = true }
         if measurement == nil {
-            guard log.appendedThrough >= nextMeasurement || (mayHaveShrunk && shortage != .nobody) else { return nil }
+            guard log.appendedThrough >= nextMeasurement || mustRepeat else { return nil }
+            isOutdated = false
             measurement = Measurement(usage: shortage == .nobody ? nil : [:])
             lastStep = log.appendedThrough
         }
