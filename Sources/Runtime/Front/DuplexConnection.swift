@@ -142,6 +142,16 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Requests
 
+    /// Adds a decoded request to those that are submitted next. If the request discards the client's will, that happens
+    /// now, because the request may be postponed and the client may reconnect before it runs.
+    func append(
+        _ request: Request, of connection: ConnectionID,
+        to requests: inout [(connection: ConnectionID, request: Request)]
+    ) {
+        if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
+        requests.append((connection, request))
+    }
+
     /// Submits the requests, or queues them behind the postponed ones.
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
@@ -270,10 +280,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard let connection, stage == .open else { return }
         switch step {
         case .request(let request):
-            // Discard the last will now, because the close request may be postponed. If the client reconnected in the
-            // meantime, the will would be published.
-            if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
-            requests.append((connection, request))
+            append(request, of: connection, to: &requests)
         case .open(let branch, let form):
             var open = branches ?? ClientBranches()
             guard open.canInsert(branch) else { return close(code: 1011, "cannot open another subscription") }

@@ -110,7 +110,7 @@ final class WebSocketConnection: DuplexConnection {
                 if !isUnauthenticated, let translator, let connection {
                     let translated = translator.requests(for: text)
                     noOps.note(translated)
-                    for request in translated { requests.append((connection, request)) }
+                    for request in translated { append(request, of: connection, to: &requests) }
                 } else {
                     let steps =
                         isUnauthenticated ? dialect.stepsBeforeAuthentication(for: text) : dialect.steps(for: text)
