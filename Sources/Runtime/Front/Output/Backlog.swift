@@ -80,6 +80,8 @@ extension ClientConnection {
     ///   is closing.
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
+        // A session can outlive its socket. Do not encode messages that nobody can receive.
+        if transport == nil, case .event = notice { return false }
         guard isCongested, let connection else { return true }
         guard backlog?.entries.count ?? 0 < Backlog.entryLimit else {
             close(code: 1008, "too slow: more than \(Backlog.entryLimit) notices are unread")
@@ -136,7 +138,9 @@ extension ClientConnection {
             loop.excludeFromBatch(connection)
             let end = loop.counters[.bytesSent] + Backlog.bytesPerTurn
             backlog.isWriting = true
-            while stage == .open, loop.counters[.bytesSent] < end, let entry = backlog.entries.popFirst() {
+            while stage == .open, transport != nil, loop.counters[.bytesSent] < end,
+                let entry = backlog.entries.popFirst()
+            {
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
                 case .buffers(let buffers): enqueue(buffers: buffers)
