@@ -360,8 +360,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Writes a large event. The event loop encodes the body only once for all its clients that use the same format.
     func write(_ parts: EventParts) {
+        let isShared = loop.encoder.hasBody(of: parts, window: window)
         let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
-        write(buffers: frame(parts, around: body))
+        write(buffers: frame(parts, around: body), isShared: isShared)
     }
 
     /// Performs steps that the protocol adapter produced without a request from the client. Their output does not count

@@ -69,6 +69,7 @@ package final class FrontLoop {
     private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
+    private var nextOutputWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -98,7 +99,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        outputGuard = settings.memoryLimit.map { OutputGuard(limit: $0) }
+        outputGuard = settings.memoryLimit.map { OutputGuard(limit: $0, heapInUse: MemoryGuard.heapInUse) }
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
@@ -526,6 +527,16 @@ package final class FrontLoop {
         nextGroupInboxWarning = now + .seconds(60)
         logger.warning(
             "an event loop cannot keep up with its consumer groups: they will deliver some messages later or twice",
+            metadata: ["loop": "\(index)"])
+    }
+
+    /// Logs that the loop closes connections because of its ``OutputGuard``, at most once a minute.
+    func warnAboutUnsentOutput() {
+        let now = settings.clock().monotonic
+        guard now >= nextOutputWarning else { return }
+        nextOutputWarning = now + .seconds(60)
+        logger.warning(
+            "the node is far above limits.memory-bytes: it closes connections that cannot send their output",
             metadata: ["loop": "\(index)"])
     }
 

@@ -85,14 +85,18 @@ extension FrontLoop {
 
     /// Call this after writing to a client's channel. If the ``OutputGuard`` reports an emergency and much of the
     /// client's output is unsent, closes the connection. The client is not told why, because its socket is full.
-    func checkMemory(afterWriting byteCount: Int, to client: ClientConnection) {
+    ///
+    /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
+    func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {
         let isInEmergency = outputGuard?.isInEmergency(afterWriting: byteCount, at: settings.clock().monotonic) {
             Int(clamping: ProcessUsage.memory)
         }
-        guard isInEmergency == true, let transport = client.transport, case .channel(let context) = transport,
+        guard isInEmergency == true, !isShared, let transport = client.transport,
+            case .channel(let context) = transport,
             transport.bufferedBytes >= EvictionOrder.largeBytes
         else { return }
         counters[.evicted] += 1
+        warnAboutUnsentOutput()
         client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeAtOnce(context.channel)
     }

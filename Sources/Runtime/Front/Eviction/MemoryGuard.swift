@@ -67,8 +67,11 @@ struct MemoryGuard: Sendable {
     ///   node can reuse it.
     private static func trimHeap() -> Int {
         malloc_trim(0)
-        return min(Int(clamping: ProcessUsage.memory), roost_heap_in_use())
+        return min(Int(clamping: ProcessUsage.memory), heapInUse())
     }
+
+    /// The bytes that are allocated on the heap. Measuring them is slow.
+    static func heapInUse() -> Int { roost_heap_in_use() }
 
     /// Closes the connections that use the most memory. Returns false if it has closed none.
     private func evict(used: Int, isEmergency: Bool) async -> Bool {

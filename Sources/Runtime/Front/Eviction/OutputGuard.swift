@@ -10,27 +10,48 @@ package struct OutputGuard {
     package static let measuringInterval = 1 << 20
     /// How long an emergency lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to act.
     package static let emergencyLength: Duration = .seconds(1)
+    /// The shortest time between two measurements of the heap, which are slow.
+    private static let heapInterval: Duration = .milliseconds(100)
 
+    private let heapInUse: () -> Int
+    private var nextHeapMeasurement = MonotonicTime.zero
+    /// By how many bytes the resident memory exceeded the heap in use, when the heap was last measured.
+    private var uncountedBytes = 0
     private var emergency: MemoryEmergency
     private var emergencyEnd = MonotonicTime.zero
     private var unmeasuredBytes = 0
 
-    /// - Parameter limit: the memory limit of the process in bytes.
-    package init(limit: Int) { emergency = MemoryEmergency(limit: limit) }
+    /// - Parameters:
+    ///   - limit: the memory limit of the process in bytes.
+    ///   - heapInUse: returns the bytes that are allocated on the heap. By default, all resident memory counts.
+    package init(limit: Int, heapInUse: @escaping () -> Int = { .max }) {
+        emergency = MemoryEmergency(limit: limit)
+        self.heapInUse = heapInUse
+    }
 
     /// Counts written bytes, and returns whether there is an emergency.
     ///
-    /// - Parameter measure: returns the memory of the process in bytes.
+    /// - Parameter measure: returns the resident memory of the process in bytes.
     package mutating func isInEmergency(
         afterWriting byteCount: Int, at now: @autoclosure () -> MonotonicTime, measure: () -> Int
     ) -> Bool {
         unmeasuredBytes += byteCount
         if unmeasuredBytes >= Self.measuringInterval {
             unmeasuredBytes = 0
-            let used = measure()
+            let used = usedBytes(resident: measure(), at: now())
             if emergency.isReached(at: used) { emergencyEnd = now() + Self.emergencyLength }
             if used <= emergency.threshold { emergencyEnd = .zero }
         }
         return emergencyEnd > .zero && now() < emergencyEnd
+    }
+
+    /// Estimates the memory in use. Like the ``MemoryGuard``, it leaves out free memory that the allocator keeps.
+    private mutating func usedBytes(resident: Int, at now: MonotonicTime) -> Int {
+        guard resident > emergency.threshold else { return resident }
+        if now >= nextHeapMeasurement {
+            nextHeapMeasurement = now + Self.heapInterval
+            uncountedBytes = resident - min(resident, heapInUse())
+        }
+        return max(0, resident - uncountedBytes)
     }
 }

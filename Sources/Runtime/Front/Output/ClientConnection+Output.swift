@@ -7,34 +7,35 @@ extension ClientConnection {
     /// Unsent bytes, in this connection's queue and in the channel.
     var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
 
-    /// Writes frames that only this connection receives.
-    func write(_ bytes: WireBytes, frames: Int = 1) {
+    /// Writes frames outside of a batch. Set `isShared` if other connections get the same buffer.
+    func write(_ bytes: WireBytes, frames: Int = 1, isShared: Bool = false) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
-        enqueue(bytes, frames: frames)
+        enqueue(bytes, frames: frames, isShared: isShared)
     }
 
-    /// Queues bytes that contain `frames` frames. The buffer may be shared with other connections.
-    func enqueue(_ bytes: WireBytes, frames: Int = 1) {
+    /// Queues bytes that contain `frames` frames. Set `isShared` if other connections get the same buffer.
+    func enqueue(_ bytes: WireBytes, frames: Int = 1, isShared: Bool = false) {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
         count(bytes.uncompressedSize, frames)
         if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
         outbound.queue.append(bytes.buffer)
         outbound.queuedBytes += bytes.count
+        if !isShared { outbound.unsharedBytes += bytes.count }
         sendOrScheduleQueue()
     }
 
-    /// Writes one frame that consists of several buffers. The buffers may be shared with other connections.
-    func write(buffers: [WireBytes]) {
+    /// Writes one frame that consists of several buffers. Set `isShared` if other connections get the same body.
+    func write(buffers: [WireBytes], isShared: Bool = false) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
-        enqueue(buffers: buffers)
+        enqueue(buffers: buffers, isShared: isShared)
     }
 
     /// Queues all buffers of one frame before sending any of them. Sending can trigger other output, such as a pong,
     /// and that output must not end up in the middle of the frame.
-    func enqueue(buffers: [WireBytes]) {
+    func enqueue(buffers: [WireBytes], isShared: Bool = false) {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
         count(buffers.reduce(0) { $0 + $1.uncompressedSize }, 1)
@@ -42,6 +43,7 @@ extension ClientConnection {
         for bytes in buffers {
             outbound.queue.append(bytes.buffer)
             outbound.queuedBytes += bytes.count
+            if !isShared { outbound.unsharedBytes += bytes.count }
         }
         sendOrScheduleQueue()
     }
@@ -107,6 +109,7 @@ extension ClientConnection {
             case .broken: return closeBrokenSocket()
             }
         }
+        outbound.unsharedBytes = 0
         allowDirectSend()
     }
 
@@ -116,6 +119,9 @@ extension ClientConnection {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }
         let byteCount = outbound.queuedBytes
+        // TLS copies everything. On a plain socket, a few short frames next to shared buffers do not matter.
+        let isShared = outbound.descriptor != nil && outbound.unsharedBytes < Outbound.shortWrite
+        outbound.unsharedBytes = 0
         var rest = outbound.drain()[...]
         var unencrypted = 0
         outbound.isWritingToChannel = true
@@ -146,7 +152,7 @@ extension ClientConnection {
         }
         outbound.isWritingToChannel = false
         context.flush()
-        loop.checkMemory(afterWriting: byteCount, to: self)
+        loop.checkMemory(afterWriting: byteCount, isShared: isShared, to: self)
     }
 
     /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.

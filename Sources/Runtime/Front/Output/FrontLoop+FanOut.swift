@@ -37,15 +37,16 @@ extension FrontLoop {
     /// Adds a message to the output queue of one subscriber. The bytes in `event` are the same for all subscribers, so
     /// this method adds what differs: the subscription ID, or the cursor of an event stream.
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
-        var bytes = event.bytes
+        var (bytes, isShared) = (event.bytes, true)
         if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
             // Building one frame with the subscription ID would copy the message. A large message is too costly to
             // copy, so queue the message and the text around it as separate buffers.
             guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
             bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
+            isShared = false
         }
         guard let bytes, let client = owner.client else { return }
-        client.write(bytes)
+        client.write(bytes, isShared: isShared)
         client.writeEnding(of: event.item)
     }
 

@@ -41,7 +41,7 @@ extension FrontLoop {
         batches[awaitedBy: connection] = nil
         batch.exclude(connection)
         guard let client = client(connection), let bytes = batch.bytes(in: client.form) else { return }
-        client.enqueue(bytes, frames: batch.frameCount)
+        client.enqueue(bytes, frames: batch.frameCount, isShared: true)
     }
 
     // MARK: Sending
@@ -88,7 +88,7 @@ extension FrontLoop {
         for (connection, outcome) in rest {
             guard let client = client(connection), let bytes = batch.bytes(in: client.form) else { continue }
             switch outcome {
-            case nil: client.enqueue(bytes, frames: batch.frameCount)
+            case nil: client.enqueue(bytes, frames: batch.frameCount, isShared: true)
             case .taken(let count): client.queueRest(of: bytes, after: count, frames: batch.frameCount)
             case .broken: client.closeBrokenSocket()
             }

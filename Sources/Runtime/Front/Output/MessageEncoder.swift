@@ -116,6 +116,11 @@ final class MessageEncoder {
         return body
     }
 
+    /// Whether the body of a large event is already encoded, so that another client can share it.
+    func hasBody(of parts: EventParts, window: DeflateWindow?) -> Bool {
+        bodyCache.body(of: parts, window: window) != nil
+    }
+
     // MARK: Limits
 
     /// Resets the budget that limits how many bytes the event loop compresses between two flushes. Call it at every
