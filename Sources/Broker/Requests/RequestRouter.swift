@@ -218,12 +218,13 @@ package struct RequestRouter {
             .requested(.finished(request.topic, replies: ended.replies)), request.connection, request.reference)
     }
 
-    /// Fails a request because its responder reported an error.
+    /// Fails a request because its responder reported an error, or because ``PayloadBudget`` dropped a reply. In the
+    /// second case the responder may still be answering, so it is told to stop.
     package mutating func failed(
         _ id: RequestID, _ reason: String, from session: String, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         guard let request = request(id, of: session) else { return }
-        fail(id.number, .responderFailed(request.topic, reason), &sessions, &turn)
+        abort(id.number, .responderFailed(request.topic, reason), &sessions, &turn)
     }
 
     /// Handles a report that a responder will not answer a request, or will not finish its answer. If the responder
