@@ -109,11 +109,14 @@ extension Replication {
     }
 
     /// How many bytes a peer may send. The result is 0 if the disk accepts no records, or if too many records are
-    /// waiting to be synced or delivered.
+    /// waiting to be synced. Otherwise, it is ``LaneFrame/pauseCredit`` if too many are waiting to be delivered.
     private func credit(on index: LaneIndex, ledger: any ReplicaLedger) -> UInt64 {
-        guard isAccepting, ledger.hasRoom else { return 0 }
-        guard lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
-        return UInt64(max(0, min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)))
+        guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
+        let bytes = min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)
+        guard bytes > 0 else { return 0 }
+        guard ledger.hasRoom else { return LaneFrame.pauseCredit }
+        // An ordinary credit must never equal the reserved value.
+        return max(UInt64(bytes), LaneFrame.pauseCredit + 1)
     }
 
     private mutating func sendHighWatermarks(on index: LaneIndex, ledger: any ReplicaLedger) {

@@ -366,7 +366,7 @@ package struct Replication {
     }
 
     /// Whether a node seems able to write records to its disk. A peer seems unable if it is still sending frames, but
-    /// has not allowed this node to send any data for `noCreditLimit`.
+    /// all of them have had a credit of 0 for `noCreditLimit`.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true

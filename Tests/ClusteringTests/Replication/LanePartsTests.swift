@@ -24,8 +24,10 @@ struct SendWindowTests {
         #expect(window.room(bytes: bytes + 1, frames: 4) == 1 && window.room(bytes: bytes + 1, frames: 3) == 0)
         _ = window.acknowledge(received: 3, durable: 0, at: .zero)
         #expect(window.unreceivedBytes == 0 && window.room(bytes: bytes + 1, frames: 4) == bytes + 1)
-        window.credit = 1
-        #expect(window.room(bytes: bytes, frames: 4) == 1)
+        window.credit = LaneFrame.pauseCredit
+        #expect(window.room(bytes: bytes, frames: 4) == 0)
+        window.credit = 2
+        #expect(window.room(bytes: bytes, frames: 4) == 2)
     }
 
     @Test("resends everything from the first missing frame, but only that frame if the peer is silent")

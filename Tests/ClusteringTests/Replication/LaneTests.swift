@@ -165,10 +165,25 @@ struct LaneTests {
         #expect(!vectorsAreEqual(bench))
         #expect(bench.left.cycles == 0 && bench.right.cycles == 0)
         #expect(bench.left.outages.isEmpty && bench.right.outages.isEmpty)
+        #expect(bench.left.replication.livingPeers.unwritable.isEmpty)
         bench.right.ledger.hasRoom = true
         bench.right.advance(to: .zero + .milliseconds(6_300))
         bench.settle(at: .zero + .milliseconds(6_300))
         #expect(vectorsAreEqual(bench))
+    }
+
+    @Test("notices the stalled disk of a node whose event loops are also full")
+    func fullMailboxesAndStalledDisk() {
+        var bench = bench()
+        bench.right.ledger.hasRoom = false
+        bench.right.replication.isAccepting = false
+        for step in 1...20 {
+            let now = MonotonicTime.zero + .milliseconds(300 * step)
+            bench.right.advance(to: now)
+            bench.left.advance(to: now)
+            bench.settle(at: now)
+        }
+        #expect(bench.left.replication.livingPeers.unwritable == [bench.right.id])
     }
 
     @Test("grants no credit while too much data waits for the disk")

@@ -35,7 +35,7 @@ struct Lane {
     /// Whether messages between event loops took up the whole previous frame, leaving no room for replicated records.
     private var isFilledByPeerMessages = false
     private(set) var lastHeard: MonotonicTime
-    /// When the peer last granted flow control credit.
+    /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit.
     private(set) var lastCredit: MonotonicTime
     private var lastPulse: MonotonicTime
     private var lastReconnect: MonotonicTime

@@ -34,7 +34,8 @@ package struct SendWindow {
     ///   - bytes: the maximum number of bytes in flight.
     ///   - frames: the maximum number of frames that the peer has not synced yet.
     package func room(bytes: Int, frames: Int) -> Int {
-        unsynced.count < frames ? min(bytes, Int(clamping: credit)) - unreceivedBytes : 0
+        guard unsynced.count < frames, credit != LaneFrame.pauseCredit else { return 0 }
+        return min(bytes, Int(clamping: credit)) - unreceivedBytes
     }
 
     /// Adds a frame.

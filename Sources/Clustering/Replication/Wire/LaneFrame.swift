@@ -13,6 +13,10 @@ package struct LaneFrame: Sendable {
     package static let targetBytes = 64 * 1_024
     /// The maximum size of everything before the items, in bytes: the version and four varints.
     static let maximumHeaderBytes = 41
+    /// A reserved value of ``credit`` that means "send nothing for now, but my disk works". A credit of 0 would make
+    /// the other node assume that the disk has failed. Older versions of Roost read this value as one byte, and so send
+    /// one frame at a time.
+    package static let pauseCredit: UInt64 = 1
 
     /// The version of the wire format in which the frame is encoded.
     package var version: UInt8
