@@ -296,16 +296,20 @@ def test_a_member_at_the_rate_limit_can_renew_its_subscription(node):
 def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):
     client = connect_client(node, ANN)
     client.create("news")
-    client.subscribe("news")
-    last = "y" * 40_000
-    burst = [{"topicName": ["news"] * 5, "message": LARGE}, {"topicName": "news", "message": last}]
-    client.ask("batch", messages=[{"method": "publish", "attributes": each} for each in burst])
-    assert [event["data"] for event in client.take(6)] == [LARGE] * 5 + [last]
-    compressed = node.metric("roost_compression_bytes_before_total")
-    assert compressed < 5 * len(LARGE) + len(last)
-    client.publish("news", LARGE)
-    client.event()
-    assert node.metric("roost_compression_bytes_before_total") > compressed + len(LARGE)
+    with connect(f"ws://{node.front}/graphql/ws", subprotocols=["graphql-transport-ws"], max_size=None) as reader:
+        reader.send(json.dumps({"type": "connection_init", "payload": {"authorization": f"Bearer {ANN}"}}))
+        reader.recv(LIMIT)
+        # Each subscription has its own name for the field, so the node makes six copies of a message at once.
+        for number in range(6):
+            query = f'subscription {{ messages(topic: "news") {{ copy{number}: data }} }}'
+            reader.send(json.dumps({"type": "subscribe", "id": str(number), "payload": {"query": query}}))
+        eventually("the subscriptions have started", lambda: node.metric("roost_subscriptions") == 6)
+        compressed = 0
+        for _ in range(2):  # the second burst shows that the budget is renewed
+            client.publish("news", LARGE)
+            assert all(LARGE in reader.recv(LIMIT) for _ in range(6))
+            before, compressed = compressed, node.metric("roost_compression_bytes_before_total")
+            assert len(LARGE) < compressed - before < 6 * len(LARGE)
 
 
 def test_only_admins_can_take_schedule_reports_through_a_group(node, connect_client):
