@@ -137,10 +137,10 @@ extension Ledger {
     /// The default for ledgers that do not remember deleted topics.
     package func deletedGeneration(of name: TopicName) -> UInt32 { 0 }
 
-    /// The default for ledgers with small mailboxes: always returns everything.
+    /// Ignores `count` and returns the whole mailbox. This default implementation suits ledgers with small mailboxes.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
 
-    /// The default for ledgers with one loop.
+    /// Always false by default, which is correct for a ledger with only one event loop.
     package var hasTopicChangeBacklog: Bool { false }
 
     /// Does nothing by default, because a ledger with only one event loop does not need the count.
@@ -149,7 +149,7 @@ extension Ledger {
     /// The default for ledgers that defer no work.
     package func endTurn() {}
 
-    /// Does nothing by default, so the ledger always wakes its event loop.
+    /// The default does nothing, so new messages always wake the event loop.
     package func suspendWakeups() {}
 
     /// Publishes a message to a system topic. If the topic does not exist, creates it first.

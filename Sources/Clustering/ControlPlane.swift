@@ -59,8 +59,8 @@ package struct ControlPlane {
         case reportLivingPeers
         /// Whether the disk accepts records.
         case accepting(Bool)
-        /// The node is about to leave the cluster permanently. A node normally stops as soon as it learns that it was
-        /// removed. After this input, it keeps running instead.
+        /// The node is about to leave the cluster permanently. Normally, a node stops as soon as it learns that it was
+        /// removed from the cluster. A node that is leaving keeps running.
         case leaving
         /// The node's departure is cancelled.
         case staying
@@ -121,9 +121,9 @@ package struct ControlPlane {
                 peer.origins.filter { peer[$0, .system] > held[$0, .system] }
             })
         guard behind.isEmpty else {
-            // Progress is the number of received records plus the number of known topics. The records include ordinary
-            // messages, because these arrive in the same stream as changes to the registry. Topics are counted
-            // separately, because a snapshot adds topics without adding records.
+            // To measure progress, add the number of records received to the number of known topics. Ordinary messages
+            // count as records too, because they arrive in the same stream as changes to the registry. The topics are
+            // needed because a snapshot adds topics without adding records.
             let positions = behind.flatMap(held.positions(of:))
             return .fetching(progress: positions.reduce(UInt64(topics), &+))
         }
@@ -232,8 +232,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The subscriber counts that peers have announced, as presence events. Used to bring a newly started event loop up
-    /// to date.
+    /// The subscriber counts that peers have announced, as presence events. A newly started event loop needs them to
+    /// catch up.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }

@@ -15,7 +15,8 @@ package protocol Dialect: AnyObject {
     /// The format in which this connection receives events. Each message is encoded only once per format, and
     /// connections share the result.
     ///
-    /// Additional sessions on the connection use their own ``BranchForm`` instead.
+    /// A connection can open more than one session. This format applies only to the first. Each of the others has its
+    /// own ``BranchForm``.
     var encoding: EventEncoding { get }
 
     /// Decides which messages a client may send before it authenticates. If `nil`, clients cannot authenticate by

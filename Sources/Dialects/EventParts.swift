@@ -28,7 +28,7 @@ package struct EventParts: Sendable {
 }
 
 extension Sequenced {
-    /// Whether the message is large enough to be shared between receivers instead of copied. See ``EventParts``.
+    /// Whether the message is so large that its receivers should share one copy. See ``EventParts``.
     package var isLarge: Bool { record.payloadCount >= EventParts.threshold }
 }
 

@@ -42,7 +42,7 @@ package struct NoOpMessages {
 
     /// Counts a client's binary message if it gives the broker no work.
     ///
-    /// If `steps` is empty but the message is not, the message may be the first part of a packet, so it is not counted.
+    /// A message is not counted if it has bytes but produces no `steps`, because it may be the first part of a packet.
     /// MQTT.js, for example, splits one packet into several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }

@@ -15,11 +15,13 @@ package struct ExpectedJSON: Hashable, Sendable {
     package var size: Int { canonicalForm.count }
 }
 
-/// An index of a JSON object's members. It speeds up comparing the same values many times.
+/// An index of a JSON object's members, for callers that compare the members' values many times.
 ///
 /// A value must be normalized before it is compared, and that is slow: about 0.1 s for a megabyte of small numbers. So
-/// the normalized value is cached. Often it is not needed at all: two values cannot be equal if they have different
-/// types, or different numbers of commas and brackets outside strings.
+/// the index caches the normalized value.
+///
+/// Often a quick check makes normalizing unnecessary. Two values cannot be equal if they have different types, or
+/// different numbers of commas and brackets outside strings.
 package struct JSONMembers: Sendable {
     /// A member of the JSON object, with cached data that speeds up comparisons.
     private struct Member {

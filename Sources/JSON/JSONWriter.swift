@@ -156,8 +156,8 @@ package struct JSONWriter: Sendable {
                 let end = WordScan.firstEscaped(base, from: start, end: content.count)
                 bytes.append(contentsOf: UnsafeBufferPointer(rebasing: content[start..<end]))
                 if end == content.count { break }
-                // Process the next block of bytes in one step. Bytes that need escaping tend to come in groups, and
-                // appending each escape separately would be slow.
+                // This byte needs escaping, and more such bytes often follow. Escape a whole block at once, which is
+                // faster than appending each escape separately.
                 start = min(end + Self.escapeBlock, content.count)
                 appendEscaping(UnsafeBufferPointer(rebasing: content[end..<start]))
             }

@@ -118,7 +118,7 @@ public final class RoostClient: Sendable {
         driver.perform { $0.step(.setNodes(urls)) }
     }
 
-    /// Sets a new token. If the last token was refused, the client reconnects.
+    /// Sets a new token. If the node had refused the previous token, the client reconnects.
     public func setToken(_ token: Token?) { driver.perform { $0.setToken(token) } }
 
     // MARK: Publishing

@@ -4,8 +4,8 @@ import Model
 package enum AccessAction: String, Sendable, CaseIterable {
     /// Subscribe and read history. Needs Read in the topic's permission mask.
     case read
-    /// Publish. In a stream, this needs Execute in the topic's permission mask. In a table, this needs Create, Update
-    /// or Delete, depending on what the message does to its row.
+    /// Publish. In a stream, this needs the right Execute in the topic's permission mask. In a table, this needs the
+    /// right Create, Update or Delete, depending on what the message does to its row.
     case write
     /// Receive messages as a member of a queue group, or answer a topic's requests. This takes work away from other
     /// consumers, so read access is not enough.
@@ -59,9 +59,9 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// A role's topic filters can contain `{sub}`, which stands for the user's name. Centrifugo users belong to another
-    /// application (``Principal/isForeign``), so such filters normally give them no rights. The filters of this role
-    /// are the only exception.
+    /// A role's topic filters can contain `{sub}`, which stands for the user's name. In other roles, such a filter
+    /// gives a Centrifugo user no rights, because that user's name comes from another application
+    /// (``Principal/isForeign``). Only in this role does `{sub}` work for Centrifugo users.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -111,8 +111,8 @@ package struct AccessPolicy: Equatable, Sendable {
         ).preview
     }
 
-    /// Predicts the definition of a topic that is reserved for a Pusher or Centrifugo application, but does not exist
-    /// yet. Returns nil if no reservation applies.
+    /// Returns the definition that a topic would get if it were created now. Applies only to names that are reserved
+    /// for a Pusher or Centrifugo application. Returns nil for other names.
     func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
         let rule = rule(for: name)
@@ -201,8 +201,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why `principal` may not join a group with a wildcard filter; nil if it may.
     ///
-    /// The roles must grant `read`, and either `consume` or `write`. A grant on any topic is enough here, because
-    /// access to each matching topic is checked separately.
+    /// The principal's roles must grant `read`, and either `consume` or `write`. It does not matter on which topics,
+    /// because access to each matching topic is checked separately.
     func wildcardGroupRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.consume) || $0.actions.contains(.write) }
         guard isAdmin(principal) || hasGrant else { return refusal(.consume, filter.text, principal) }
@@ -285,12 +285,12 @@ extension Principal {
     /// Returns the user groups for a new topic that this principal creates for `owner`.
     ///
     /// Normally, the topic gets the creator's groups. But if the owner is another user, the topic gets only the groups
-    /// whose names start with `$`. Applications such as Pusher need those to access their channels. The other groups
-    /// are left out because the owner cannot see their members, and could give rights to strangers by mistake.
+    /// whose names start with `$`. Applications such as Pusher need the `$` groups to access their channels. The other
+    /// groups are left out because the owner cannot see who is in them, and could give rights to strangers by mistake.
     ///
-    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``.
-    /// Admins are an exception, because every client is an anonymous admin while authentication is off. Without the
-    /// exception, their topics would belong to all anonymous clients after authentication is switched on.
+    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``,
+    /// unless the client is an admin. The reason is that every client is an anonymous admin while authentication is
+    /// off. Topics from that time must not belong to all anonymous clients once authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
         let groups = groups.filter { $0 != TopicDefinition.anonymousGroup }
         guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
@@ -331,8 +331,10 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
-    /// This group is only a marker: it has no members, even if a token lists it. A topic with an empty owner name
-    /// belongs to all anonymous clients if it has this group, and to nobody otherwise.
+    /// A special user group that marks a topic as belonging to all anonymous clients. This works only for a topic whose
+    /// owner name is empty. If such a topic does not have this group, it belongs to nobody.
+    ///
+    /// No user is a member of this group, even if the user's token lists it.
     fileprivate static let anonymousGroup = "$anonymous"
 
     /// The rights that apply to rows.

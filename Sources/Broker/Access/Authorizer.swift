@@ -23,7 +23,8 @@ package final class Authorizer {
         }
     }
 
-    /// Returns a refusal if the session has too many or too large pending requests, or no valid authentication.
+    /// Returns a refusal if the session is not authenticated or its token has expired. Also returns one if the session
+    /// has reached the limit on the number or total size of its pending requests.
     func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         if context.sessions[sessionIndex].pendingCount >= context.settings.connections.pendingRequests {
             return .rateLimited
@@ -49,7 +50,7 @@ package final class Authorizer {
 
     /// Checks again that the session may read a topic. Returns nil if it may, and the refusal otherwise.
     ///
-    /// - Parameter generation: the generation that the topic had at the first check. It differs if the topic was
+    /// - Parameter generation: the topic's generation at the first check. A topic gets a new generation when it is
     ///   deleted and created again. Pass nil to skip the comparison.
     package func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
         guard let topic = context.topics.index(of: name),
@@ -58,10 +59,10 @@ package final class Authorizer {
         return readRefusal(sessionIndex, topic)
     }
 
-    /// Returns the result of a read if the session may still read the topic, and a refusal otherwise.
+    /// Returns the fetched data if the session may still read the topic, and a refusal otherwise.
     ///
-    /// The permission was already checked when the read was requested. But the read runs later, on another thread. Its
-    /// result can contain data that was written after the session lost its permission.
+    /// The permission was already checked when the session asked for the data. But another thread fetches the data
+    /// later. By then, the session may have lost its permission, and the topic may have new messages.
     package func permitted<Value>(
         _ result: Result<Value, Refusal>, of name: TopicName, generation: UInt32?, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -265,7 +266,7 @@ package final class Authorizer {
         -> Bool
     {
         guard let audience = readers.audience else { return false }
-        // Compare bytes, because two Unicode spellings of the same name belong to different users.
+        // Compare bytes, because two names that differ only in their Unicode spelling are different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
         if isOwner, !principal.isAnonymous, !principal.isForeign,
             ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
@@ -290,9 +291,9 @@ package final class Authorizer {
         let areSameTopics =
             current.count == audience.topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
-        // A report could reveal details of the messages that the schedule has read. So a topic's readers may see the
-        // report only if they may see all of the topic's messages. Tables and `$schedules` can hide messages from
-        // readers.
+        // A schedule's report could reveal details of the messages that the schedule has read. So a user may see the
+        // report only if the user may see every message in those topics. Permission to read a topic does not guarantee
+        // this for tables and `$schedules`, which can hide single messages.
         let hideNothing = zip(audience.topics, definitions).allSatisfy {
             $1.kind == .stream && $0.text != ScheduleReport.topic
         }

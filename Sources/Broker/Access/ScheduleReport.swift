@@ -1,11 +1,12 @@
 import JSON
 import Model
 
-/// The report that the cluster publishes after each run of a schedule.
+/// The report that the cluster publishes after each run of a schedule. It lists the topics that the schedule reads or
+/// publishes to.
 ///
-/// The report lists the topics that the schedule reads or publishes to. A schedule runs with the rights that its
-/// creator originally had. The creator can see the report only while they still have those rights. Another user can see
-/// it if every listed topic is a stream, and the user may read all messages in these streams.
+/// A schedule runs with the rights that its creator had when creating it. A creator who has since lost those rights
+/// cannot see the report. Another user can see the report if all listed topics are streams, and that user may read
+/// every message in them.
 package enum ScheduleReport {
     /// The information needed to decide who may read a report. It is the same for all subscribers.
     struct Readers {
@@ -33,8 +34,8 @@ package enum ScheduleReport {
 
     /// Returns the generation of each topic that a schedule uses.
     ///
-    /// The value is 0 if the name is invalid or the topic does not exist. It is also 0 if another user has taken over
-    /// the name: the topic was deleted, and that user created it again after the schedule was set up.
+    /// The value is 0 if the name is invalid or the topic does not exist. It is also 0 if the topic was deleted after
+    /// the schedule was set up, and another user then created a topic with the same name.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -45,7 +46,7 @@ package enum ScheduleReport {
         }
     }
 
-    /// Returns the header that lists the generations of a report's topics.
+    /// Returns the message header that stores the generation of each topic in a report.
     package static func header(generations: [UInt32]) -> MessageHeader {
         var writer = ByteWriter()
         for generation in generations { writer.u32(generation) }
@@ -70,11 +71,11 @@ package enum ScheduleReport {
         return [MessageHeader(name: rightsHeader, value: writer.bytes)]
     }
 
-    /// Whether a schedule's creator still has the rights that the schedule ran with.
+    /// Whether a schedule's creator still has the rights that were used for one run of the schedule.
     ///
-    /// A schedule runs with the roles and groups that its creator had when creating it. The creator may have lost some
-    /// of them since. The report of a scheduled query could then reveal something that the creator may no longer read,
-    /// such as a row count.
+    /// A schedule keeps the roles and groups that its creator had when the schedule was made. The creator may have lost
+    /// some of them since. The report of a scheduled query could then reveal something that the creator may no longer
+    /// read, such as a row count.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

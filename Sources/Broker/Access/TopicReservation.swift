@@ -4,7 +4,8 @@ import Model
 /// topics, no matter who creates them. Otherwise, a user could create a channel's topic before the application does,
 /// and lock the application out.
 package struct TopicReservation: Equatable, Sendable {
-    /// The owner of the reserved topics. This name is also used as each topic's only group.
+    /// The owner of the reserved topics. Each reserved topic also belongs to exactly one user group, which has the same
+    /// name as the owner.
     let owner: String
     /// The permissions that a topic gets when the Pusher or Centrifugo application creates it.
     let channelPermission: PermissionMask
@@ -27,8 +28,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// Returns the default permission mask for a reserved topic when a user creates it. The mask includes group rights,
-    /// because the application accesses the topic as a group member.
+    /// Returns the default permission mask for a reserved topic that a user creates. The mask gives rights to the
+    /// topic's group, because the Pusher or Centrifugo application gets its access through that group.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

@@ -16,8 +16,7 @@ package struct ChannelOptions: Sendable {
 
     /// What a subscription does if its topic does not exist.
     package enum MissingTopic: Sendable {
-        /// Refuse the subscription. The exception is a topic that the configuration says to create on first use
-        /// (``TopicRule``).
+        /// Refuse the subscription, unless a ``TopicRule`` in the configuration creates the topic on first use.
         case refuse
         /// The topic is created if the session may create it.
         case create(TopicDefaults)
@@ -36,7 +35,8 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
-    /// The retention of the new topic if ``retention`` is nil and the node's default would keep messages forever.
+    /// Used instead of the node's default retention if that default would keep messages forever. Ignored if
+    /// ``retention`` is set.
     package var fallbackRetention: Retention?
     /// The permission mask of the new topic; nil for the node's default.
     package var permission: PermissionMask?
@@ -65,10 +65,11 @@ package struct OccupancyOptions: OptionSet, Sendable {
 
     package init(rawValue: UInt8) { self.rawValue = rawValue }
 
-    /// The subscription is counted, and all nodes learn the count. See ``OwnCounts``.
+    /// The subscription is included in the topic's number of subscribers. All nodes learn that number. See
+    /// ``OwnCounts``.
     package static let counted = OccupancyOptions(rawValue: 1)
-    /// Whenever the number of `counted` subscriptions changes, the subscriber gets the new number as
-    /// ``Notice/presenceCount(_:_:)``.
+    /// The subscriber is told how many subscriptions have the option `counted`. It gets a
+    /// ``Notice/presenceCount(_:_:)`` whenever that number changes.
     package static let observesCount = OccupancyOptions(rawValue: 2)
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.

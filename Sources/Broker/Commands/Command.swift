@@ -225,8 +225,8 @@ package enum Command: Sendable {
         /// The reply's data: one JSON value, exactly as the responder sent it. It can be empty in the last reply.
         package var payload: [UInt8]
         package var isLast: Bool
-        /// The responder's error message; nil if the request did not fail. An error reply has no payload and ends the
-        /// answer.
+        /// The responder's error message; nil if the request did not fail. A reply with an error has no payload, and is
+        /// always the last reply.
         package var failure: String?
 
         package init(replyTo: UInt64, payload: [UInt8], isLast: Bool) {

@@ -49,7 +49,7 @@ package enum Refusal: Error, Equatable, Sendable {
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
     /// A topic or the whole cluster has too many queue groups that use acknowledgements. The first value is the topic,
-    /// or nil for the cluster. `all` is the number of these groups, and `own` is how many of them the user created.
+    /// or nil for the cluster. `all` is the total number of such groups. `own` is the number that the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The user is in too many consumer groups. `isPerTopic` is true if too many of the groups read the same topics, as
     /// the filters `a/b` and `a/#` do. It is false if the total is too high.

@@ -90,7 +90,7 @@ package enum RequestProgress: Equatable, Sendable {
 /// A request that this connection should answer.
 package struct RequestNotice: Equatable, Sendable {
     package let topic: TopicName
-    /// The number that this connection uses to answer the request. Other connections cannot use it.
+    /// Identifies the request. The answer must include this number, which is valid only on this connection.
     package let replyTo: UInt64
     /// The user who sent the request; empty for an anonymous user.
     package let user: String

@@ -16,8 +16,8 @@ package final class Consumer {
     }
 
     let address: ConsumerAddress
-    /// Identifies the consumer. While the consumer is being opened (`claiming`), the consumer directory may redirect
-    /// the client to a different consumer. The key changes only then.
+    /// Identifies the consumer. The key can change only while the consumer is being opened (`claiming`). At that stage,
+    /// the consumer directory may redirect the client to a different consumer.
     var key: ConsumerKey
     /// The client's connection and its `open` request; nil for a *dispatcher*. A dispatcher is an internal consumer
     /// that reads messages for a ``ConsumerGroup`` and assigns them to the group's members.
@@ -125,13 +125,13 @@ package final class Consumer {
 enum ConsumerDeadline: Hashable, CaseIterable {
     case save
     case steps
-    /// The consumer tries again to send or read, after a pause.
+    /// Ends a pause, after which the consumer tries again to send or read messages.
     case retry
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// A group retries the topics that it postponed because all members were busy. Normally, the group notices at once
-    /// when a member has room again. But if the members have many different permissions, the group cannot track them
-    /// all, and relies on this timer.
+    /// The timer on which a group tries again to dispatch messages that it postponed because all members were busy.
+    /// Normally, the group notices at once when a member has room again. But if the members have many different
+    /// permissions, the group cannot track every combination, and relies on this timer.
     case poll
 }

@@ -15,8 +15,9 @@ package enum ConsumerCommand: Sendable {
     case unsubscribe([ConsumerSubscription.ID])
     /// Completes the delivery with this number. The number can then be reused.
     case acknowledge(UInt16)
-    /// Confirms that the client has received an exactly-once delivery. When the confirmation is replicated, the session
-    /// gets ``ConsumerNotice/released(_:)``. The client then acknowledges the delivery.
+    /// Confirms that the client has received an exactly-once delivery. This is the first of two steps. Once the
+    /// confirmation is replicated, the session gets ``ConsumerNotice/released(_:)``. In the second step, the client
+    /// acknowledges the delivery.
     case confirmReceipt(UInt16)
     /// Queues a message that does not come from the consumer's subscriptions, such as a retained message. The caller
     /// chooses `tag` (1 to 255 bytes) and gets it back with the delivery.
@@ -35,8 +36,8 @@ package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
     /// consumer.
     ///
-    /// A client whose token has too few rights for the existing consumer gets a separate consumer under the same name.
-    /// That one is shared only by clients with exactly the same rights.
+    /// A client's token may have too few rights to open the existing consumer. The client then gets a separate consumer
+    /// with the same name. It shares this consumer only with clients that have exactly the same rights.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool
@@ -188,8 +189,8 @@ package struct ConsumerDelivery: Sendable {
     package let guarantee: DeliveryGuarantee
     /// Whether the message may have been sent before.
     package let isRedelivery: Bool
-    /// The subscriptions that match the message. A client gets one delivery for all its matching ordinary
-    /// subscriptions, and a separate delivery for each matching group subscription.
+    /// The subscriptions that match the message. If several ordinary subscriptions of a client match, they share one
+    /// delivery. Each matching group subscription gets its own delivery.
     package let subscriptions: [ConsumerSubscription]
     /// The tag that was passed to ``ConsumerCommand/enqueue(_:_:tag:)``. Empty if the message did not come from that
     /// command.

@@ -107,8 +107,8 @@ final class ConsumerHandler {
         switch message {
         case .open(let key, let request): directory?.open(key, request, &turn)
         case .save(let key, let address, let snapshot):
-            // Process the records that are waiting for this loop. One of them may say that another connection now holds
-            // the consumer.
+            // Before saving, process the records that are waiting for this loop. One of them may say that another
+            // connection has taken over the consumer.
             context.deliverPending(&turn)
             directory?.save(key, address, snapshot, &turn)
         case .close(let key, let address, let snapshot, let expiry, let keepsWill):
@@ -160,7 +160,7 @@ final class ConsumerHandler {
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
             deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): consumerSender.returned(assignment, isCompleted: false, &turn)
-        // If one of these messages is lost, its recipient times out. There is nothing to do here.
+        // Nothing to do: whoever is waiting for one of these messages will time out.
         case .answer, .denied, .admitted, .returned: break
         }
     }
@@ -246,8 +246,8 @@ final class ConsumerHandler {
         }
     }
 
-    /// Closes a group's dispatcher if its read positions use too much memory. That memory is charged to one of the
-    /// group's users. The dispatcher closes only if none of these users has any quota left.
+    /// Closes a group's dispatcher if its read positions use too much memory. Any user in the group can be charged for
+    /// that memory, so the dispatcher closes only if all of the group's users have used up their quota.
     private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         memoryLimiter.assignMemory(of: dispatcher)
         guard memoryLimiter.exceedsPositions(dispatcher) else {

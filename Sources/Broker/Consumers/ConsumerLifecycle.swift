@@ -195,8 +195,8 @@ final class ConsumerLifecycle {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         guard consumer.steps.count + wanted.count < ConsumerLimits.steps else { throw .rateLimited }
-        // Deliver pending messages first, so that the new subscriptions do not receive messages that this node accepted
-        // earlier.
+        // The new subscriptions must not receive messages that this node accepted earlier. So deliver those messages to
+        // the existing subscribers first.
         context.deliverPending(&turn)
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in wanted {
@@ -226,8 +226,8 @@ final class ConsumerLifecycle {
         consumerSender.serve(consumer, &turn)
     }
 
-    /// Restores the subscriptions of a consumer that is being opened. Before this call, the record that assigns the
-    /// consumer to its new connection has been replicated.
+    /// Restores the subscriptions of a consumer that is being opened. First, a record must assign the consumer to its
+    /// new connection. Call this method after that record is replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
@@ -348,8 +348,9 @@ final class ConsumerLifecycle {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the subscriptions that are still pending when a consumer closes. This happens when a client subscribes
-    /// and then disconnects without waiting for the reply. Stops at the work limit for one iteration of the event loop.
+    /// Starts the pending subscriptions of a consumer that is closing, so that they can be saved with the consumer. A
+    /// subscription is still pending if the client disconnected without waiting for the reply. Stops at the work limit
+    /// for one iteration of the event loop.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = context.settings.topics.namesPerTurn
         for step in consumer.steps where budget > 0 {

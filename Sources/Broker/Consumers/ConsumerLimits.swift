@@ -16,8 +16,8 @@ enum ConsumerLimits {
     /// A filter's *shape* is the placement of its wildcards: `a/+/c` and `x/+/z` have the same shape. Each additional
     /// shape makes matching slower. Short filters need no limit, because they have fewer than 200 possible shapes.
     static let shallowLevels = 6
-    /// The maximum number of different wildcard patterns (*shapes*) among one user's filters on one event loop. Only
-    /// filters with more than ``shallowLevels`` levels count.
+    /// The maximum number of different shapes among one user's filters on one event loop. A filter's *shape* is the
+    /// placement of its wildcards. Only filters with more than ``shallowLevels`` levels count.
     static let deepShapesPerUser = 64
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which one user can have connected members. Admins are exempt.
@@ -34,22 +34,22 @@ enum ConsumerLimits {
     /// rejects `enqueue` commands. It also rejects messages from its groups.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// A client may resume a consumer that was opened with wider rights than the client has. The node must then check
-    /// each subscription against the client's rights. To limit that work, this is allowed only for consumers with at
-    /// most this many subscriptions.
+    /// The maximum number of subscriptions that the node checks when a client resumes a consumer. The check is needed
+    /// if the client lacks some of the rights that the consumer's last connection had. If the consumer has more
+    /// subscriptions than this, the node refuses such a client.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
-    /// A group can drop messages from memory, and read them from the log again later. This is how many it reads again
-    /// at a time. The number is small, because the group may have to drop most of them once more.
+    /// How many messages a group reloads from the log at a time, after it has dropped them from memory. The number is
+    /// small, because the group may have to drop most of them again.
     static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// How much work consumer groups may do while the shard handles one input, before they pause. This is the initial
-    /// value of ``Turn/groupBudget``.
+    /// The maximum number of steps that consumer groups may take while the shard handles one input. A step reads or
+    /// assigns one message, or visits one topic. This is the initial value of ``Turn/groupBudget``.
     static let groupStepsPerTurn = 4_096
     /// The size limit of a consumer's stored state. Cursors that do not fit are left out. When the consumer is resumed,
     /// it reads those topics from their oldest message.

@@ -71,8 +71,8 @@ final class ConsumerLoader {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
-        // The consumer may have read messages on another node that have not reached this node yet. Wait for them. If a
-        // publisher sends one of them again, this node needs the original to recognize the duplicate.
+        // The consumer may have come from another node, and read messages there that this node does not have yet. Wait
+        // until they arrive. Without them, this node could not recognize duplicates of these messages.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
@@ -159,8 +159,8 @@ final class ConsumerLoader {
         consumer.notify(.gap(topic, gap), &turn)
     }
 
-    /// Whether this topic's messages would block the group's queue. This is the case if some members are ready for more
-    /// messages, but none of those members has permission to consume the topic.
+    /// Whether this topic's messages would hold up the group's messages from other topics. This happens when some
+    /// members have room for a message, but none of them may consume this topic.
     func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
         dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
             && !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic))

@@ -27,13 +27,13 @@ package enum DirectoryMessage: Sendable {
     /// Answers `open` if the client must use a different consumer. Usually, the reason is that the client lacks the
     /// rights for the requested consumer (see ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
-    /// Answers `open`. The directory then writes a record that says which connection holds the consumer. Once that
-    /// record is replicated, the directory sends `saved`.
+    /// Tells the consumer that `open` was accepted. The directory then writes a record that says which connection holds
+    /// the consumer. Once that record is replicated, the directory sends `saved`.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
     /// Reports the result of `open` or `save`. A nil refusal means success: the consumer's record is replicated.
     case saved(ConsumerID, Refusal?)
-    /// Tells a consumer not to save again until the given time. The directory sends this message first, and `saved`
-    /// afterwards.
+    /// Tells a consumer not to save its state again until the given time. The directory sends this message before
+    /// `saved`.
     case throttled(ConsumerID, until: MonotonicTime)
     /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)

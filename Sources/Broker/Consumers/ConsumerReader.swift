@@ -67,8 +67,8 @@ package struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Switches a topic from live delivery to reading from the log. The read is queued. It starts at `item`, which is
-    /// the topic's latest message.
+    /// Switches a topic from live delivery to reading from the log. Queues a read that starts at `item`, the topic's
+    /// latest message.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)

@@ -9,11 +9,13 @@ package struct ConsumerSaves {
         /// Lets the consumer send its exactly-once deliveries, up to this serial number.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
-        /// Tells a group's members that the group has started. The group's starting position must be saved first.
+        /// Tells a group's members that the group has started. This happens only after the group's starting position is
+        /// saved.
         case admitMembers
     }
 
-    /// The delay before a save that is not urgent. It is 1 s, plus 1 s for each full 64 KiB of the record.
+    /// The base delay before a save that is not urgent. The same delay is added again for each full 64 KiB of the
+    /// record.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
     /// After a save starts, the next save must wait 25 ms for every full 64 KiB that was saved. Without this wait, a

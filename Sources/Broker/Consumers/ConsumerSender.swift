@@ -30,7 +30,7 @@ final class ConsumerSender {
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
-    /// Sends as many of a consumer's messages as it may receive now, and loads more messages to send.
+    /// Sends a consumer as many messages as its client may receive now, and loads more messages to send.
     func serve(_ consumer: Consumer, _ turn: inout Turn) {
         guard consumer.isOpen, context.session(of: consumer).map({ context.sessions[$0].isCongested }) != true else {
             return
@@ -205,15 +205,15 @@ final class ConsumerSender {
         return true
     }
 
-    /// Sets aside the next delivery in a group's queue, because it cannot be sent yet. Only a limited number of
-    /// deliveries can be set aside. Beyond that limit, some are dropped from memory, and the group later reads them
-    /// from the log again.
+    /// Sets aside the next delivery in a group's queue, because it cannot be sent yet. If too many deliveries are set
+    /// aside, the group drops some of them from memory. It reads them from the log again later.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
             for delivery in excess { dispatcher.reader.rewind(before: delivery) }
             dispatcher.saves.noteProgress(&turn)
-            // Finding the deliveries to drop costs about as much as assigning 32 messages.
+            // Charge this work to the budget. Finding the deliveries to drop costs about as much as assigning 32
+            // messages.
             dispatcher.count(steps: 32, &turn)
         }
     }
@@ -253,7 +253,7 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers the latest message of a topic to the consumers that read it.
+    /// Offers a topic's latest message to the consumers of that topic.
     func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
         let (name, partition) = (message.topic, item.record.partition(of: message))
         for consumer in consumers.receivers(ofMessageIn: name) {

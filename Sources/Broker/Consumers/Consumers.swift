@@ -42,8 +42,8 @@ package final class Consumers {
 
     /// Removes a consumer from this event loop.
     ///
-    /// - Parameter delay: how long to wait before checking whether a group's dispatcher must be reopened. Ignored for
-    ///   other consumers.
+    /// - Parameter delay: used only if the consumer is the dispatcher of a group. After this delay, the loop reopens
+    ///   the dispatcher if it is still responsible for the group.
     package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         lastReceivers = nil
@@ -125,7 +125,8 @@ package final class Consumers {
     /// The dispatcher of a group, if this loop runs it.
     func dispatcher(of key: ConsumerKey) -> Consumer? { groups[key]?.dispatcher.flatMap { all[$0] } }
 
-    /// Requeues a group's messages after a member has joined, left or changed.
+    /// Updates a group's queue after a member has joined, left or changed. If a member has left, its unacknowledged
+    /// messages go back into the queue. Messages that no member could take earlier get another try.
     ///
     /// - Returns: the group's dispatcher, which may now have messages to send; nil if the dispatcher does not run on
     ///   this loop.

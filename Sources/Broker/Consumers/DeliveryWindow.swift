@@ -28,7 +28,7 @@ package struct DeliveryWindow {
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
-    /// A lower bound for the next timeout of any delivery in flight.
+    /// No delivery in flight times out before this time.
     package private(set) var nextTimeout = MonotonicTime.distantFuture
 
     package init(size: Int, of key: ConsumerKey) {
@@ -54,15 +54,15 @@ package struct DeliveryWindow {
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // In a group, busy members must not keep idle members from getting messages. So deliveries in flight do not
-        // count here. Up to `readAhead` deliveries may be waiting because no member can take them. The limit is twice
-        // that number, so that there is still room for new messages.
+        // A group ignores its deliveries in flight when it computes `room`. Otherwise, busy members could keep idle
+        // members from getting messages. The group may hold `2 * readAhead` unsent deliveries: half for messages that
+        // no member can take now, and half for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
-    /// Whether there is room for another message from an `enqueue` command or from a group. This limit does not apply
-    /// to messages that the consumer reads itself.
+    /// Whether there is room for another message from an `enqueue` command or from a group. Messages that the consumer
+    /// reads itself are not subject to this check.
     var acceptsEnqueued: Bool {
         deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
     }
@@ -176,9 +176,9 @@ package struct DeliveryWindow {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// Deliveries are set aside when no member of the group can take them. If there are too many of these, this method
-    /// removes the waiting deliveries of one topic and returns them. The caller must later read their messages from the
-    /// log again.
+    /// Removes and returns one topic's waiting deliveries, if too many deliveries have been set aside. (A delivery is
+    /// set aside when no member of the group can take it.) The caller must later read the removed messages from the log
+    /// again.
     ///
     /// If possible, the method removes only deliveries that were never given to a member. These are the topic's newest
     /// messages, so reading them again causes no duplicates.
@@ -201,11 +201,10 @@ package struct DeliveryWindow {
 
     // MARK: Saving and resuming
 
-    /// The deliveries to save, in order. Messages that came from a group are left out, because the group saves them
-    /// itself.
+    /// The deliveries to save, in order.
     ///
-    /// The result has at most ``storedLimit`` entries, unless this window belongs to a group's dispatcher. A dispatcher
-    /// saves all its deliveries.
+    /// For an ordinary consumer, the result has at most ``storedLimit`` entries. It leaves out the messages that came
+    /// from a group, because the group's dispatcher saves those. For a dispatcher, the result contains all deliveries.
     package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
         let sent = inFlight { $0.assignment == nil }
@@ -234,8 +233,8 @@ package struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
-        // While the message was being read from the log, the delivery may have been moved to `aside`. The size of a
-        // delivery must not change there, so do not attach the message.
+        // The delivery may have been set aside while its message was being read from the log. If so, do not attach the
+        // message. That would change the delivery's size, which `aside` has already counted.
         guard !aside.contains(deliveries[existing: number].topic) else { return }
         bytes += item.record.payloadCount - deliveries[existing: number].size
         deliveries[existing: number].item = item

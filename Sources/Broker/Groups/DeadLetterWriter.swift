@@ -1,7 +1,8 @@
 import JSON
 import Model
 
-/// Writes a message to a dead-letter topic if it is still unacknowledged after the maximum number of attempts.
+/// If a message is still unacknowledged after the maximum number of attempts, this class writes it to a dead-letter
+/// topic.
 ///
 /// Everyone who may read the original topic may also read its dead letters.
 final class DeadLetterWriter {
@@ -19,8 +20,9 @@ final class DeadLetterWriter {
 
     /// Writes a message to the dead-letter topic after a group has stopped retrying it.
     func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
-        // If a topic's name is very long, there is no room for the prefix `$dead/`. The message then stays only in the
-        // original topic. This node refuses groups with acks on such a topic, but older nodes allow them.
+        // The dead-letter topic is named `$dead/` plus the topic's name. If that name would be too long, the message
+        // stays only in the original topic. This node refuses groups with acks on such a topic, but older nodes allow
+        // them.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
         guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.item.record.message else {
             return .failed
@@ -34,8 +36,8 @@ final class DeadLetterWriter {
             messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
                 ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
             payload: Self.letter(key, work, message), isAwaited: false)
-        // Another event loop may be deleting and recreating the dead-letter topic right now. Set the generation, so
-        // that the message cannot end up in the recreated topic.
+        // Another event loop may be deleting and recreating the dead-letter topic right now. The recreated topic would
+        // have a new generation number. Tie the message to the current number, so that it cannot end up there.
         draft.generation = letters.generation
         if case .failure? = context.ledger.publish([draft]).first { return .failed }
         return .written

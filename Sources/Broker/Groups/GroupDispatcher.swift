@@ -44,7 +44,7 @@ struct GroupDispatcher {
         let offset: UInt64
         /// How many times the message was dispatched.
         var attempts = 0
-        /// Why the last attempt failed; empty if there was none.
+        /// Why the last attempt failed; empty if no attempt has failed.
         var trouble = ""
         /// Whether another node took over the partition while this message was in flight. If so, that node handles any
         /// retry.
@@ -80,7 +80,7 @@ struct GroupDispatcher {
         count(work, 1)
     }
 
-    /// Returns a message to the front of the queue, because no member had room for it.
+    /// Puts a message back at the front of the queue, because no member had room for it.
     mutating func requeue(_ work: Work) {
         again.prepend(work)
         count(work, 1)

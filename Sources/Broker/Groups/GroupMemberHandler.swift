@@ -2,8 +2,9 @@ import Model
 
 /// Serves the queue group members that are connected to this event loop.
 ///
-/// A message can reach this node before an earlier change to its topic does. The handler holds such a message until the
-/// change arrives. It does this for both queue groups and consumer groups.
+/// Suppose that a topic is changed, and then a message is published to it. The message may reach this node before the
+/// change does. The handler then holds the message until the change arrives. It does this for both queue groups and
+/// consumer groups.
 final class GroupMemberHandler {
     private let context: ShardContext
     private let monitoring: MonitoringHandler
@@ -18,8 +19,9 @@ final class GroupMemberHandler {
         memberships = GroupMemberships(settings: context.settings, location: context.location)
     }
 
-    /// Passes a message to its group member, or holds it back. The publishing node may have changed a topic before it
-    /// published the message. In that case, the message waits until this node has received the change.
+    /// Passes a message to its group member, or holds it back. The publishing node may have changed a topic's
+    /// permissions just before it published the message. So the message waits until this node has received that node's
+    /// earlier topic changes.
     func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         let record = delivery.record
         if record.origin == context.location.origin { return deliverNow(delivery, &turn) }
@@ -27,8 +29,8 @@ final class GroupMemberHandler {
         if !heldDeliveries.origins.contains(record.origin),
             record.seen <= context.ledger.registryPosition(of: record.origin)
         {
-            // A change to a topic may have arrived without being applied yet. Apply it now, so that the delivery is
-            // checked against the current state of the topic.
+            // A topic change may be waiting to be applied. Apply it now, so that the delivery is checked against the
+            // current state of the topic.
             context.applyTopicChanges(&turn)
             if record.message.map({ context.isOutdated($0.topic) }) != true { return deliverNow(delivery, &turn) }
         }
@@ -170,7 +172,7 @@ final class GroupMemberHandler {
         memberships.refusal(topic, connection, announced: announced)
     }
 
-    /// Announces a connection as a group member.
+    /// Tells all nodes that a connection has joined a queue group.
     func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         memberships.join(key, ackTimeout: ackTimeout, participant, &turn)
     }

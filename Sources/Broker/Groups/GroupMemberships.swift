@@ -115,8 +115,8 @@ package struct GroupMemberships {
             && client.work.count < settings.requests.openPerConnection
     }
 
-    /// Makes this loop decline all further group messages for a connection. Returns true if the connection has nothing
-    /// left to acknowledge.
+    /// Stops the delivery of group messages to a connection. From now on, this loop declines them. Returns true if the
+    /// connection has nothing left to acknowledge.
     package mutating func stopDeliveries(to connection: ConnectionID) -> Bool {
         clients[connection]?.isMoving = true
         return clients[connection]?.work.isEmpty ?? true
@@ -134,8 +134,8 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns a cursor update that lets a member skip the messages that went to other members. The caller must send
-    /// this update before the member's next message. That message is at `offset` in `partition`.
+    /// Call this before sending a member the message at `offset` in `partition`. Returns a cursor update, which the
+    /// caller must send first. The update moves the member's cursor past the messages that went to other members.
     ///
     /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes the offsets that
     ///   it reports.

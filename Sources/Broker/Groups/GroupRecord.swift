@@ -26,8 +26,8 @@ package struct GroupRecord: Equatable {
     package var start: Cursor
     /// All messages up to this cursor were acknowledged or abandoned.
     private(set) var done: Cursor
-    /// Messages beyond `done` that were acknowledged or abandoned out of order. Older versions of Roost ignore this
-    /// field.
+    /// The messages after the cursor `done` that were acknowledged or abandoned out of order. Older versions of Roost
+    /// ignore this field.
     private(set) var settled = OffsetRanges()
 
     /// The maximum number of ranges in ``settled``. If there are more, only the longest are kept. After a crash, the
@@ -122,8 +122,8 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// Moves the progress of these partitions from `done` to `settled`. For example, if `start` is 2 and `done` is 5,
-    /// it removes the entry in `done` and adds 3...5 to `settled`.
+    /// Moves the progress of these partitions from `done` to `settled`. For example, if a partition's `start` is 2 and
+    /// its `done` is 5, the method removes the partition from `done` and adds 3...5 to `settled`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
@@ -161,8 +161,8 @@ struct KnownGroup {
     let sequence: UInt64
     /// Whether the group's first record was written by this node.
     let isOwn: Bool
-    /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. The difference from the
-    /// current count shows how old the record is. Age matters because the topic `$groups` deletes its oldest records.
+    /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. It tells how many records have
+    /// arrived since then. This matters because the topic `$groups` deletes its oldest records as new ones arrive.
     var mark: UInt64
     /// When the group last had members. The initial value is the time when the group's first record arrived.
     var lastUsed: MonotonicTime

@@ -10,8 +10,8 @@ package struct GroupRecords {
     package enum Change {
         /// The record was ignored. Either its topic has been deleted and created again, or there are too many groups.
         case none
-        /// The record names a group that had expired, so that group was removed. No new group replaced it, because
-        /// there are too many groups.
+        /// An expired group with the same name was removed. The record did not create a new group, because there are
+        /// too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -22,7 +22,8 @@ package struct GroupRecords {
     private let settings: ShardSettings
     private let origin: Origin
     private var known = KnownGroups()
-    /// When the next renewal check is due. Renewing a record keeps a group with members from expiring.
+    /// When to check next whether any group's record must be renewed. While a group has members, its record is renewed
+    /// so that the group does not expire.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
     /// Until this time, there is no new search for expired groups.
@@ -62,8 +63,10 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a record that has arrived in `$groups`. That topic keeps only its newest records, so a record that is
-    /// still needed must be written again before it is dropped. Returns true if it is time to look for such records.
+    /// Counts a record that has arrived in `$groups`. Returns true if it is time to renew old records.
+    ///
+    /// `$groups` keeps only its newest records. So an old record that is still needed must be renewed (written again)
+    /// before it is dropped.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groups.refreshInterval / 10) == 0 else { return false }
@@ -162,8 +165,8 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be written to `$groups` again. A record needs this before it
-    /// expires, and before newer records push it out of that topic. A group is left out if it has had no members for a
+    /// Returns the groups among `keys` whose records must be written to `$groups` again. Otherwise these records would
+    /// expire, or newer records would push them out of that topic. A group is left out if it has had no members for a
     /// long time.
     ///
     /// Returns an empty array if it is not yet time to check.

@@ -21,14 +21,14 @@ package struct GroupShares {
     package private(set) var assignedAmong: Set<Origin>?
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The peers that have come online since partitions were last assigned. A live peer dispatches its own messages, so
-    /// this node skips them. If this node later takes over from such a peer, it must go back and read the skipped
-    /// messages.
+    /// The peers that have come online since partitions were last assigned. While a peer is alive, it dispatches its
+    /// own messages, and this node skips those messages. If this node later takes over from the peer, this node must go
+    /// back and read them.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The latest time for the next assignment of partitions. Each node that starts or stops postpones the assignment,
-    /// but not beyond this time.
+    /// The deadline for the next assignment of partitions. Whenever a node starts or stops, the assignment is
+    /// postponed, but never beyond this time.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -38,8 +38,8 @@ package struct GroupShares {
         )
     }
 
-    /// Decides when partitions are first assigned to nodes after startup. This node waits a little, so that it can
-    /// discover its peers.
+    /// Schedules the first assignment of partitions to nodes. The assignment comes a little after startup, so that this
+    /// node has time to discover its peers.
     ///
     /// - Returns: when the assignment is due.
     package mutating func scheduleFirstAssignment(at now: MonotonicTime) -> MonotonicTime {
@@ -50,8 +50,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A partition is dispatched by the node that writes it, as long as that node is alive. This holds even if the
-        // partition was last assigned to another node.
+        // While the node that writes a partition is alive, it dispatches that partition itself. This is true even if
+        // the last assignment chose another node.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 

@@ -12,7 +12,7 @@ package struct HeldDeliveries {
     static let byteLimit = 16 << 20
     /// How long a delivery may wait for the missing topic changes. After this time, this node declines the delivery.
     static let timeLimit: Duration = .milliseconds(50)
-    /// How often the event loop checks whether the missing topic changes have arrived.
+    /// How often the event loop checks whether a waiting delivery can proceed.
     static let checkInterval: Duration = .milliseconds(1)
 
     package enum Delivery {

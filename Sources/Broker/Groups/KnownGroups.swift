@@ -69,17 +69,17 @@ struct KnownGroups {
     /// Whether a user can create another group. `all` is the number of existing groups, and `own` is how many of them
     /// the user created. For example, with a `limit` of 100:
     ///
-    /// - An ordinary user can create up to 50 groups, while there are fewer than 100 in total.
-    /// - Every user can create 5 groups, even if other users have used up the limit.
-    /// - If `manages` is true, the user can create 100 groups, even if other users have used up the limit.
-    /// - Nobody can create a group once there are 400 in total.
+    /// - While there are fewer than 100 groups in total, an ordinary user can have up to 50.
+    /// - Once there are 100 in total, an ordinary user can create a group only if `own` is less than 5.
+    /// - If `manages` is true, the user can have up to 100 groups, even if the total is over 100.
+    /// - Once there are 400 in total, nobody can create a group.
     private static func hasRoom(_ limit: Int, all: Int, own: Int, _ manages: Bool) -> Bool {
         guard all < reserve * limit else { return false }
         if manages { return own < limit }
         return all < limit && own < max(1, limit / 2) || own < max(1, limit / 20)
     }
 
-    /// The hard limit on the number of groups is this many times the configured limit.
+    /// The total number of groups can grow to this many times the configured limit, but no further.
     private static var reserve: Int { 4 }
 
     private mutating func count(_ change: Int, of user: String) {

@@ -7,8 +7,9 @@ final class QueueGroupHandler {
     private let groupMembers: GroupMemberHandler
     private let deadLetters: DeadLetterWriter
     private var groups: QueueGroups
-    /// The groups that this loop has written to `$groups`. Until a record is delivered, only this entry makes its group
-    /// count towards the limits.
+    /// The groups that this loop has recently written to the topic `$groups`. A new group appears in the property
+    /// `groups` only when its record is delivered. Until then, the group is kept here so that it counts towards the
+    /// limits.
     private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
 
     init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)

@@ -6,7 +6,7 @@ import Model
 /// group. The member can be connected to any node. If the dispatching node dies, a live node takes over its remaining
 /// messages. On each node, each group is handled by one event loop.
 ///
-/// If a group's members acknowledge messages, the group's progress is stored in the topic `$groups`. Any other group
+/// If a group uses acknowledgements, its progress is stored in the topic `$groups`. A group without acknowledgements
 /// exists only while it has members.
 package struct QueueGroups {
     private let settings: ShardSettings
@@ -19,7 +19,7 @@ package struct QueueGroups {
     private var records: GroupRecords
     private var reader: GroupRecordReader
     private var shares: GroupShares
-    /// Living nodes that this node cannot reach. Group members connected to them get no messages.
+    /// The nodes that are alive, but that this node cannot reach. Group members on those nodes get no messages.
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
@@ -516,8 +516,9 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // A node that was considered dead may have come back for a short time. During that time, the dispatcher
-            // skipped that node's messages. Read that node's partitions again, so that the messages are not lost.
+            // This node took over the partitions of a peer that seemed dead. If that peer came back, even briefly, the
+            // dispatcher here skipped the peer's messages meanwhile. Read those partitions again, so that no message is
+            // lost.
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)
@@ -554,8 +555,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// At startup, the groups' records are read from `$groups` page by page. This method handles one page. If a new
-    /// record is published during startup, it is merged at once and does not wait for the remaining pages.
+    /// Handles one page of the groups' records, which the node reads from `$groups` at startup. A record that is
+    /// published during startup is merged at once, without waiting for the remaining pages.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -580,8 +581,8 @@ package struct QueueGroups {
 
     /// Merges a record from `$groups` into the state of its group.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        // Count every record, even one for a deleted topic. `$groups` keeps only its newest records. The count tells us
-        // when old records must be written again so that they are not lost.
+        // Count every record, even one for a deleted topic, because each new record can push an old one out of
+        // `$groups`. The count tells this node when to rewrite the old records that are still needed.
         if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
@@ -605,8 +606,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Moves a group's read position back. This is needed when another node's record shows that the group starts at an
-    /// earlier offset. Messages that were already enqueued are not enqueued again.
+    /// Moves a group's read position back. This is needed when another node has recorded an earlier starting offset for
+    /// the group than this node has. Messages that were already enqueued are not enqueued again.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {
@@ -690,8 +691,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// Returns the record that must be written to `$groups` before a member can join. This applies to groups that use
-    /// acknowledgements. Returns nil if the group exists and its record is recent enough.
+    /// Returns the record that must be written to `$groups` before a member can join a group with acknowledgements.
+    /// Returns nil if `$groups` already has a recent record of the group.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.

@@ -74,7 +74,8 @@ struct Censuses {
         var nodes: [NodeID: NodeCensus] = [:]
     }
 
-    /// Starts a census and returns its id, or nil if too many are already running.
+    /// Starts to count the clients and subscribers on each node. Returns the id of this census, or nil if too many are
+    /// already running.
     mutating func start(
         asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) -> UInt64? {

@@ -42,8 +42,8 @@ struct KnownUsers {
         lists[loop] = list
     }
 
-    /// Returns the peers that have not been sent `version` of this loop's user list, sorted by node id. Also marks them
-    /// as up to date, so the caller must then send them the list.
+    /// Returns the peers that still need this `version` of the loop's user list, sorted by node id. The caller must
+    /// send the list to these peers, because they now count as up to date.
     ///
     /// - Parameter runs: the node id and current epoch of each peer.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {

@@ -71,7 +71,8 @@ package struct LoopView {
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // A full list of filters may have been truncated. The matching filter could then be among the missing ones.
+        // If the list of filters has reached its size limit, some filters may be missing from it. One of them might
+        // match the topic.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"
@@ -180,7 +181,7 @@ package struct LoopView {
         return shown.map { "\"\($0)\"" }.joined(separator: ", ") + more
     }
 
-    /// Returns whether a message is delivered to a session, and the reason.
+    /// Returns whether a message is delivered to a session, and why or why not.
     func outcome(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex
     ) -> (TraceEvent.Outcome, String) {
@@ -206,7 +207,7 @@ package struct LoopView {
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
-    /// Explains how a session's consumer receives a topic's messages: immediately, after a delay, or through a consumer
+    /// Explains how a session's consumer receives a topic's messages: immediately, after a delay, or as a member of a
     /// group. Returns nil if the consumer is not subscribed to the topic.
     private func consumerStanding(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String)? {
         guard let consumer = consumers[sessions[sessionIndex].connection] else { return nil }

@@ -64,7 +64,8 @@ package struct Monitoring {
 
     // MARK: Censuses
 
-    /// Starts a count of the cluster's clients and returns its id, or nil if too many are already running.
+    /// Starts a census, which counts the cluster's clients. Returns its id, or nil if too many censuses are already
+    /// running.
     mutating func startCensus(
         asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) -> UInt64? {

@@ -71,8 +71,8 @@ package final class MonitoringHandler {
         monitoring.traces.start(command, connection, reference, &turn)
     }
 
-    /// This method is on the hot path, like some of the other `trace` methods. They are never inlined, because that
-    /// would add a large `LoopView` to the stack frames of the code that publishes and delivers messages.
+    /// Never inlined, like the other `trace` methods on the hot path. Inlining would add a large `LoopView` to the
+    /// stack frames of the code that publishes and delivers messages.
     @inline(never) func trace(_ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn) {
         monitoring.watches.trace(batch, results, view, &turn)
     }

@@ -16,7 +16,7 @@ package struct OutputState: Equatable, Sendable {
     }
 }
 
-/// Checks, on behalf of traces, whether clients are reading the data written to their connections.
+/// Checks whether clients are reading the data that the node writes to their connections. Traces use these checks.
 ///
 /// A successful write proves little: a hung client still accepts bytes until the socket buffers are full. So the node
 /// sends a ping after the message. Clients read frames in order, so the pong proves that the message was read.

@@ -28,7 +28,7 @@ struct Trace {
     var hasFoundUser = false
     /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
-    /// The unreachable nodes whose last known users were already reported to the operator.
+    /// The unreachable nodes for which the operator has already been told who was connected to them.
     var describedNodes: Set<NodeID> = []
     /// The subscribers that were reported, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]

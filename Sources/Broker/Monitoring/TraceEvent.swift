@@ -138,11 +138,11 @@ package struct TraceSubject: Equatable, Sendable {
     /// Whether messages of this topic can be part of the trace.
     func includes(_ topic: TopicName) -> Bool { self.topic?.matches(topic) ?? true }
 
-    /// Whether the trace shows who published a message, and which nodes the message reaches.
+    /// Whether the trace shows where this publisher's messages come from, and which nodes they reach.
     func showsOrigin(of publisher: String) -> Bool { topic != nil || publisher == user }
 
-    /// Whether the trace shows what happened to this publisher's message at every subscriber. If false, it shows only
-    /// what happened at the traced user.
+    /// Whether the trace follows this publisher's messages to every subscriber. If false, the trace follows them only
+    /// to the traced user.
     func showsAllSubscribers(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
 }
 
@@ -167,7 +167,8 @@ package struct TraceOrder: Equatable, Sendable {
     package let subject: TraceSubject
     /// Whether the loop must report the current state of the subscribers.
     package var explains: Bool
-    /// Whether the loop must report messages from now on. If this flag and `explains` are both false, the trace ends.
+    /// Whether the loop must keep sending trace events for new messages. If this flag and `explains` are both false,
+    /// the trace ends.
     package var follows: Bool
     /// Whether the receiving loop must forward this request to the other loops of its node.
     package var isForNode: Bool
@@ -189,10 +190,11 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the reporting node, or 0.
+    /// The number of event loops on the reporting node.
     ///
-    /// When ``TraceOrder/explains`` is true, every loop must answer, so the receiver needs to know how many loops there
-    /// are. Only the last report of each answer has the number.
+    /// When ``TraceOrder/explains`` is true, the receiver waits for an answer from every loop, so it must know how many
+    /// loops there are. A loop's answer can consist of several reports. Only the last of them carries the number. In
+    /// all other reports, this field is 0.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -15,7 +15,7 @@ package struct TraceWatches {
     private var watches: [Watch] = []
     private var receipts = ReceiptChecks()
     private(set) var refusals = RefusedSubscriptions()
-    /// Who is connected to the other nodes.
+    /// The users who are connected to other nodes.
     private var users = KnownUsers()
     /// For each trace, the number of clients that must still answer a ping before the report on subscribers is
     /// complete. See ``ReceiptChecks``.
@@ -278,8 +278,8 @@ package struct TraceWatches {
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Each check tests whether a client is reading its messages. This method sends the results to the traces that
-    /// asked for them. If a trace has no more checks to wait for, its report is marked as complete.
+    /// Sends the results of `checks` to the traces that asked for them. A check tests whether a client has read a
+    /// message. When a trace has no more checks to wait for, its report is marked as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {

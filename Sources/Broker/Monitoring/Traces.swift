@@ -78,8 +78,9 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Asks the other event loops to continue each trace. Also tells the operator which messages have not reached every
-    /// node. If a trace has nothing to report, the operator gets an empty reply as a keepalive.
+    /// Renews each trace on the other event loops, so that it does not expire there. Also tells the operator which
+    /// messages have not reached every node. If a trace has nothing to report, the operator gets an empty reply as a
+    /// keepalive.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -101,8 +102,8 @@ package struct Traces {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // If the trace follows a user, do not report a failed node until the live nodes have answered. Their
-                // answers show whether the user is connected to one of them.
+                // // If the trace follows a user, wait for the live nodes to answer before reporting a failed node. The
+                // user may turn out to be connected to a live node.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, loop, at: turn.now)])
                 }
@@ -220,7 +221,7 @@ package struct Traces {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Every live node reports which users the unreachable node had. Show only the first report.
+        // Several nodes may send this event about the same unreachable node. Show only the first event.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 
@@ -264,8 +265,8 @@ package struct Traces {
         traces[number] = trace
     }
 
-    /// Reports that no reachable node has a connection of the traced user. The report also lists the unreachable nodes,
-    /// and says whether the user was last known to be connected to them.
+    /// Reports that the traced user is not connected to any reachable node. For each unreachable node, the report says
+    /// whether the user was connected to that node before it became unreachable.
     private func absence(_ trace: Trace, _ loop: LoopView, at now: Now) -> TraceEvent {
         let subject = trace.command.subject
         var event = TraceEvent(.subscriber, at: now.wall, node: "", topic: subject.topic?.exact)

@@ -10,10 +10,10 @@ import Model
 /// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. A topic with a
 /// single publishing node has one partition, and so needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
-    /// How far the node had got in each partition before the first step.
+    /// The offset that the node had reached in each partition before the first element of `steps`.
     private var start: Cursor
     private var steps = Deque<Step>()
-    /// How far the node had got in each partition after the last step.
+    /// The offset that the node had reached in each partition after the last element of `steps`.
     private var end: Cursor
 
     /// The maximum length of `steps`. When the list gets longer, the oldest entries are dropped. The message numbers in
@@ -24,8 +24,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         let partition: Partition
         var last: UInt64
         /// True if this step may be out of order. That happens when one of the peer's reports is lost. The next report
-        /// shows which messages the peer received in the meantime. But if they belong to several partitions, it does
-        /// not show their order.
+        /// shows which messages the peer received in the meantime. But it does not show the order of messages from
+        /// different partitions.
         let isUnordered: Bool
     }
 
@@ -39,8 +39,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends a later report from the same node. If an earlier report was lost, `later` starts beyond the end of this
-    /// order. The skipped messages are then added first.
+    /// Appends a later report from the same node. If a report in between was lost, there is a gap between `end` and
+    /// `later.start`. The method first adds the messages in that gap.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -57,8 +57,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // When several steps in a row are `isUnordered`, drop all of them or none. Their real order is unknown, so
-        // stopping in the middle could leave `start` at a position that never existed.
+        // Drop the oldest steps. Consecutive `isUnordered` steps must be dropped together, because their real order is
+        // unknown. Dropping only some of them could set `start` to a position that the node was never at.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)

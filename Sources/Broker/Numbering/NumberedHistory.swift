@@ -1,7 +1,7 @@
 import Model
 
-/// A request for a topic's stored messages and their numbers. A node numbers messages in the order in which it receives
-/// them (see ``Bookmark``). The topic must be a stream on disk.
+/// A request for a topic's stored messages and their numbers. A node gives each message a number, in order of arrival
+/// (see ``Bookmark``). The topic must be a stream on disk.
 ///
 /// The request also turns on numbering for the topic: from then on, this event loop adds numbers to live messages too.
 package struct NumberedHistory: Sendable {

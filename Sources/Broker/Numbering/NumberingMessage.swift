@@ -6,8 +6,8 @@ package enum NumberingMessage: Sendable {
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers `locate` with a cursor. The cursor may point before the bookmark, but never after it. It is nil if the
-    /// node cannot find a cursor for the bookmark.
+    /// Answers `locate` with a cursor, or with nil if the node cannot find one. The cursor may point before the
+    /// bookmark, but never after it.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

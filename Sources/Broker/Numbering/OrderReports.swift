@@ -1,7 +1,7 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives a topic's messages. With this order, another node can
-/// convert a ``Bookmark`` from this node to a cursor. The loop does this only for topics whose messages are numbered.
+/// Tells the other nodes in which order this loop receives a topic's messages. They need this order to convert a
+/// ``Bookmark`` that this node issued into a cursor. Only topics with numbered messages are reported.
 package struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
@@ -10,8 +10,9 @@ package struct OrderReports {
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports to the other nodes. It is short to limit duplicates: if this node fails,
-    /// its clients resume on another node, and may receive every message again that was not reported yet.
+    /// The minimum time between two reports to the other nodes. If this node fails, its clients resume on another node.
+    /// There they may get duplicates of the messages that this node had not reported yet. A short pause means fewer
+    /// duplicates.
     private static let pause = Duration.milliseconds(5)
     /// How often this node sends a report for a topic that has subscribers but no new messages. Without these reports,
     /// the peers would forget the order of the topic's messages.
@@ -43,8 +44,8 @@ package struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the pending reports. Also reports up to `limit` topics again, so that peers do not forget their message
-    /// order.
+    /// Sends the pending reports to `nodes`. Peers forget a topic's message order unless it is reported regularly, so
+    /// this method also repeats the reports of up to `limit` topics.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -69,7 +70,8 @@ package struct OrderReports {
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
 /// eventually dropped.
 package struct PeerOrders {
-    /// The outer key is a topic and the node that sent the report. The inner key is an event loop of that node.
+    /// The recently reported orders, indexed first by topic and reporting node, and then by the event loop on that
+    /// node.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
     private var newerSize = 0

@@ -11,8 +11,8 @@ package struct Occupancy {
     /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
     /// per topic. A subscription that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
-    /// The maximum number of topics that one connection can watch, to learn when a topic gets its first subscriber or
-    /// loses its last one. Further topics are ignored.
+    /// A connection can ask to be told when a topic gets its first subscriber or loses its last one. This is the
+    /// maximum number of such topics per connection. Further topics are ignored.
     package static let watchLimit = 100
     /// Subscriber counts up to this value are sent as soon as the rate limit allows. Larger counts are delayed by
     /// ``countDelay``.
@@ -55,8 +55,8 @@ package struct Occupancy {
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)
         else { return nil }
-        // A client with few subscriptions may go a little over `limit`. Subscriptions are counted per IP address, not
-        // per user, because subscribers of ordinary topics can be anonymous.
+        // Allow a little more than `limit` if the client's IP address has few subscriptions. We count by address
+        // because subscribers of ordinary topics may have no user name.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return total < limit + extra ? nil : .presenceLimit(limit)
     }
@@ -68,9 +68,8 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // Clients must see the subscriber count rise before they see that subscriber join as a member. A subscriber
-        // with `observesUsers` may be about to join, and joins are announced without delay. So announce the new count
-        // without delay too.
+        // A subscriber with `observesUsers` may be about to join as a member. Clients must see the new subscriber count
+        // before they see the join. Joins are announced at once, so announce the count at once too.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }

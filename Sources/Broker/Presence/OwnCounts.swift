@@ -9,8 +9,7 @@ struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]
     private var waiting: PacedQueue<TopicName>
-    /// The topics in `waiting` that are new to the other nodes: those nodes have no subscriber count for them from this
-    /// event loop.
+    /// The topics in `waiting` that are queued for their first announcement.
     private var unannounced: Set<TopicName> = []
 
     init(_ work: PacedWork, at location: ShardLocation) {

@@ -7,11 +7,12 @@ import Model
 /// does not notify the observers directly. The loop announces the change to all loops, including itself. Each loop
 /// notifies its observers when the announcement arrives. In this way, all loops see the events in the same order.
 package struct Presence {
-    /// How often a connection can start typing. Each start and each stop goes to all observers.
+    /// How often a connection can announce that its user has started typing. The rate is limited because all observers
+    /// are notified whenever a user starts or stops.
     private static let typingRate = (burst: 50, perSecond: 10)
 
     private let settings: ShardSettings
-    /// The topics in which each connection is a member, and its state there.
+    /// For each connection, the topics in which it is a member, and its presence state in each topic.
     private var members: [ConnectionID: [TopicName: PresenceEntry]] = [:]
     /// How many presence entries `members` holds, in total and for each user.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
@@ -26,8 +27,8 @@ package struct Presence {
     /// The connections whose users are typing.
     private var typists: [ConnectionID: Typist] = [:]
     private var typistsOfTopics: [TopicName: ConnectionList] = [:]
-    /// Limits how often each connection can start a typing indicator. A connection has an entry from its first
-    /// indicator until it closes.
+    /// Limits how often each connection can start a typing indicator. An entry is added when a connection starts its
+    /// first indicator, and removed when the connection closes.
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
@@ -95,9 +96,9 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // "Member has left" announcements wait in a queue. To keep the queue bounded, send one of them for each join.
-        // If this connection's own announcement for the topic is waiting, send that one, because it must come before
-        // the join. Otherwise, send the oldest.
+        // When a member leaves, the announcement waits in a queue. To keep the queue bounded, send one waiting
+        // announcement each time a member joins. Normally, send the oldest. But if the queue says that this connection
+        // has left this topic, send that announcement, because it must come before the join.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -183,8 +184,8 @@ package struct Presence {
         }
     }
 
-    /// Keeps a subscription's presence when its topic is deleted. Call it for each subscription that outlives the topic
-    /// and waits for it to be created again.
+    /// Keeps a subscriber present in a topic that is being deleted. Call it for each subscription that stays open and
+    /// waits for the topic to be created again.
     mutating func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         let (name, connection) = (topic.name, participant.connection)
         if observers[name]?.contains(connection) == true || occupancy.observesUsers(connection, in: name) {
@@ -251,14 +252,15 @@ package struct Presence {
     /// Checks the limits for a subscription that other clients can see. Call it just before the subscription becomes
     /// live. Returns nil if the subscription is allowed.
     ///
-    /// - Parameter announced: how many presence entries this event loop already uses out of its limit.
+    /// - Parameter announced: the number of presence entries that already count towards this event loop's limit.
     func joinRefusal(
         _ task: SubscribeTask, in name: TopicName, of session: Session, announced: Int, at now: MonotonicTime
     ) -> Refusal? {
         let old = session.subscriptions[task.filter]
         let isUnchanged = old?.presence == task.presence && old?.occupancy == task.channel.occupancy
         guard isUnchanged || rates.allows(session.participant, in: name, at: now) else { return .rateLimited }
-        // Check again, because other subscriptions may have used up the limit while this one was being set up.
+        // Check the limits on presence again. Other subscriptions may have reached a limit while this one was being set
+        // up.
         return refusal(of: task.filter, task.presence, task.connection, announced: announced)
     }
 
@@ -294,7 +296,8 @@ package struct Presence {
         return occupancy.refusal(of: options, in: name, from: address)
     }
 
-    /// Applies a change of a subscription's options. Wildcard subscriptions are never counted.
+    /// Applies a change of a subscription's options. Does nothing for a wildcard subscription, because subscriber
+    /// counts never include those.
     package mutating func changeOccupancy(
         _ filter: TopicFilter, of connection: ConnectionID, at address: AddressKey, from old: OccupancyOptions,
         to new: OccupancyOptions, _ turn: inout Turn

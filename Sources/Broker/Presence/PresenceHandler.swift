@@ -155,8 +155,8 @@ final class PresenceHandler {
         _ turn: inout Turn
     ) { presence.setState(name, state, reference, participant, &turn) }
 
-    /// Call this when a connection logs in as another user. The login counts as a presence change. Returns false if the
-    /// connection exceeds the rate limit for such changes.
+    /// Call this when a connection logs in as another user. Counts the login toward the rate limit for presence
+    /// changes. Returns false if that limit is exceeded.
     func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         presence.chargeUserChange(of: participant, at: now)
     }
@@ -172,7 +172,8 @@ final class PresenceHandler {
         presence.retainAfterDeletion(of: topic, participant, &turn)
     }
 
-    /// Assigns a member to a generation of a topic. A topic gets a new generation when it is deleted and created again.
+    /// Records which generation of a topic a member belongs to. A topic gets a new generation when it is deleted and
+    /// created again.
     func moveMember(_ participant: Participant, of name: TopicName, to generation: UInt32?, _ turn: inout Turn) {
         presence.moveMember(participant, of: name, to: generation, &turn)
     }
@@ -180,7 +181,7 @@ final class PresenceHandler {
     /// Sends a topic's member count. Used when the topic has too many members to report each one.
     func countIsDue(_ name: TopicName, _ turn: inout Turn) { presence.countIsDue(name, &turn) }
 
-    /// Counts one change towards the presence rate limit when a client ends or replaces a subscription.
+    /// Called when a client ends or replaces a subscription. Counts this as one change towards the presence rate limit.
     func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) { presence.chargeLeaving(filter, old, participant, at: now) }
@@ -202,7 +203,8 @@ final class PresenceHandler {
         to new: OccupancyOptions, _ turn: inout Turn
     ) { presence.changeOccupancy(filter, of: connection, at: address, from: old, to: new, &turn) }
 
-    /// Sets the topics whose subscriber counts a connection watches, replacing its previous list.
+    /// Makes a connection watch the number of subscribers in each of these topics. Replaces the connection's previous
+    /// list of topics.
     func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         presence.watch(names, for: connection, &turn)
     }

@@ -9,7 +9,7 @@ import Model
 /// Leaving is never refused. Instead, a client that has reached a limit cannot join. This is what slows down a client
 /// that keeps joining and leaving.
 struct PresenceRates {
-    /// The maximum number of changes per second that a client makes in one topic.
+    /// The maximum number of changes per second that a client may make in one topic.
     private static let topicLimit = 100
     /// The maximum number of changes per second that a client makes in all topics together.
     private static let totalLimit = 2_000

@@ -57,9 +57,10 @@ final class Deliverer: RecordDeliverer {
     /// itself.
     func deliverPending(_ turn: inout Turn) { if !isBehind { startDelivery(of: context.ledger.drainMailbox(), &turn) } }
 
-    /// Starts to deliver `batch`, and stops when it has done one step's worth of work.
+    /// Starts to deliver `batch`, and stops at the work limit of one step.
     ///
-    /// `batch` must contain all records from the mailbox. No other delivery may be in progress (`isBehind`).
+    /// `batch` must contain all records from the mailbox. Call this only when no other delivery is in progress
+    /// (`isBehind` is false).
     private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
         backlog.fill(with: (batch, false))
         deliverBacklog(upTo: backlog.receiversPerStep, &turn)
@@ -162,7 +163,8 @@ final class Deliverer: RecordDeliverer {
         }
     }
 
-    /// Delivers pending records, so that the given topics are up to date. Stops early at the work limit of one step.
+    /// Delivers pending records to bring the given topics up to date. Stops early if it reaches the work limit of one
+    /// delivery step.
     func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
         guard !isBehind else { return }
         let moment = context.ledger.heads(of: names)

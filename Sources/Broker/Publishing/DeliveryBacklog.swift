@@ -10,8 +10,8 @@ import Model
 /// The backlog is refilled only when it is empty, so it never grows larger than a mailbox. For work that must wait
 /// until certain records are delivered, see ``Prerequisite`` and ``WaitingInputs``.
 struct DeliveryBacklog {
-    /// Large messages take more work to deliver. For every 4 KiB of a message, each of its receivers is counted once
-    /// more towards `receiversPerStep`.
+    /// Large messages take more work to deliver, so their receivers count more towards `receiversPerStep`. Each
+    /// receiver counts as one, plus one for every 4 KiB of the message.
     static let bytesPerReceiver = 4_096
 
     /// Once a step has delivered to this many receivers, it finishes the current record and then ends.

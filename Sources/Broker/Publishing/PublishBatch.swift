@@ -16,8 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
-        /// If the message must wait for a row to be deleted, its size in bytes; otherwise 0. These bytes count towards
-        /// the connection's limit.
+        /// The size of the message in bytes, if the message is held back until a row has been deleted; otherwise 0.
+        /// These bytes count towards the connection's limit on pending data.
         var heldBytes = 0
 
         package init(

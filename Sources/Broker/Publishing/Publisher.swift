@@ -134,8 +134,8 @@ final class Publisher {
         }
     }
 
-    /// Handles the result of reading a row that is about to be deleted. Resumes the publishes that were waiting for
-    /// this read.
+    /// Before a row is deleted, its last value is read from the log, and publishes to its table must wait. This method
+    /// receives the value and lets those publishes continue.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
         // Apply the pending records first, because one of them may have deleted the table.
         context.deliverPending(&turn)

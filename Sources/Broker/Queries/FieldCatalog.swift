@@ -1,6 +1,6 @@
 import JSON
 
-/// The fields found in the messages of a topic. It is used to decide what the names in an SQL query mean.
+/// The fields found in the messages of a topic. The catalog is used to decide what the names in an SQL query mean.
 package struct FieldCatalog: Sendable {
     /// The maximum number of fields that `*` expands to.
     package static let fieldLimit = 500
@@ -13,8 +13,7 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The JSON reader alters some very long keys (see `streamSafe`). Those keys exceed this limit, so they never enter
-    /// the catalog.
+    /// The limit also keeps altered keys out of the catalog: `streamSafe` alters only keys that are longer than this.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -24,10 +23,11 @@ package struct FieldCatalog: Sendable {
         /// The size of the keys in `steps`.
         var pathBytes = 0
         var members: [String: Int] = [:]
-        /// The object's members, keyed by lowercase name.
+        /// The indexes of the object's members, keyed by lowercase name. Names that differ only in case share one
+        /// entry.
         var folded: [String: [Int]] = [:]
-        /// How many dot-separated parts the object's keys have. For example, the keys `a` and `b.c` give the set {1,
-        /// 2}.
+        /// The lengths of the object's keys, counted in dot-separated parts. For example, `a` has 1 part and `b.c` has
+        /// 2.
         var levelCounts: Set<Int> = []
         /// If the value was an array: the index of the one `Node` that describes all of its elements.
         var elements: Int?

@@ -5,9 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A field name that has not appeared in any message yet. In an object, this step selects the member with
-        /// exactly this key. If there is none, it tries again, ignoring case. In an array, it reads the name as an
-        /// index.
+        /// A field name that has not appeared in any message yet. In an object, it selects the member with exactly this
+        /// key, or else a member whose key differs only in case. In an array, the name is read as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -21,13 +21,13 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Applies to live queries that group, sort or limit their rows. If true, such a query runs again when new messages
-    /// arrive. If false, it ends after its first result.
+    /// Whether a live query that groups, sorts or limits its rows runs again when new messages arrive. If false, such a
+    /// query ends after its first result.
     package var repeatsAggregates = true
     /// Whether the query was started by a schedule.
     package var isOfSchedule = false
-    /// The interval between progress reports, which are sent as chunks even if there are no new rows. The default is
-    /// nil: no progress reports.
+    /// How often the query reports its progress. Each report is a chunk, which is sent even if there are no new rows.
+    /// The default is nil: no progress reports.
     package var pulse: Duration?
     /// If set, the query reads only this many of the newest messages of each topic. By default, it reads all messages.
     package var newest: Int?

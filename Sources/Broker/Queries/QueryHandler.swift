@@ -92,8 +92,8 @@ final class QueryHandler {
     /// Looks up a query and its session. Returns nil if the query has ended, or if the session may no longer see the
     /// results.
     private func permittedQuery(_ id: QueryID, _ turn: inout Turn) -> (RunningQuery, SessionIndex)? {
-        // Update this loop's permissions first. Queries read the log directly, so a result can contain messages written
-        // after a permission change that the loop has not applied yet.
+        // Apply any pending permission changes first. A query reads the log directly, so it can be ahead of this loop.
+        // Its result may contain messages that were written after a permission changed.
         context.applyTopicChanges(&turn)
         checkQueries([id], &turn)
         guard let running = queries[id], let sessionIndex = context.sessions.index(of: running.connection) else {
@@ -129,8 +129,8 @@ final class QueryHandler {
         let principal = context.sessions[sessionIndex].principal
         let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
         guard hidesMessages, !context.access.isAdmin(principal) else { return nil }
-        // The query filters rows by the token that it started with, but the session may have a new token by now.
-        // Continue only if the new token can read every row that the old one could.
+        // The query still filters rows with the token that the session had when the query started. The session may have
+        // a new token by now. Continue only if the new token can read every row that the old one could.
         if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
@@ -162,8 +162,8 @@ final class QueryHandler {
             count += 1
         }
         for query in queries.running(id, of: connection) {
-            // This query may have ended already. Cancelling an earlier query starts the next one in the queue. At that
-            // point, pending permission changes take effect, and they can end other queries.
+            // An earlier iteration of this loop may have ended this query. Cancelling a query starts the next one in
+            // the queue. Starting a query applies any pending permission changes, and those can end other queries.
             guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
@@ -207,8 +207,8 @@ final class QueryHandler {
 }
 
 extension Principal {
-    /// Whether this principal can read every table row that `other` can read. A row lists its readers by user name and
-    /// by group, so only these two are compared.
+    /// Whether this principal can read every table row that `other` can read. Only their user names and groups are
+    /// compared, because a row lists its readers in those two ways.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

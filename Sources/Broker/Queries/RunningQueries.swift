@@ -15,8 +15,8 @@ package struct RunningQueries {
     /// The maximum size of a short statement, in bytes. After the node has parsed a longer statement, it delays the
     /// connection's next query.
     private static let shortStatementBytes = 2_048
-    /// After parsing a long statement, the node delays the connection's next query by this time for each byte of SQL.
-    /// The delay is about four times the worst-case parsing time.
+    /// After parsing a long statement, the node delays the connection's next query. This is the delay per byte of SQL.
+    /// It is about four times as long as parsing a byte takes in the worst case.
     private static let pausePerByte: Duration = .microseconds(2)
 
     /// A waiting query.
@@ -67,7 +67,7 @@ package struct RunningQueries {
     /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
     /// long statement takes tens of milliseconds, and a connection can have many of them waiting.
     mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
-        // The node does not parse a statement that exceeds the size limit. Such a statement therefore causes no delay.
+        // A statement over the size limit needs no pause, because the node has refused it without parsing it.
         let size = sql.utf8.count
         guard size > Self.shortStatementBytes, size <= SQLStatement.limit else { return }
         pausedConnections.insert(connection)

@@ -108,8 +108,8 @@ extension SQLParser {
         return names
     }
 
-    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is certainly a column alias. If the same `SELECT` also uses
-    /// the name as a field, the result is false. An example is `a` in `SELECT abs(a) AS a … ORDER BY a`.
+    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is certainly a column alias. Returns false if the same
+    /// `SELECT` also uses the name as a field, as with `a` in `SELECT abs(a) AS a … ORDER BY a`.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

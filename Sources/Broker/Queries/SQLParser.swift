@@ -20,7 +20,8 @@ struct SQLParser {
     struct Frame {
         var scope: Int
         var clause: Clause
-        /// Whether the parser is inside an expression's parentheses. There, a name is never the definition of an alias.
+        /// Whether the parser is inside the parentheses of an expression. A name in such a place never defines an
+        /// alias.
         var isInner = false
         var expectsTable = false
         var mayHaveAlias = false
@@ -36,8 +37,8 @@ struct SQLParser {
         let needsQuotes: Bool
         /// Whether the name is a whole result column, as in `SELECT a`, and not part of one, as in `SELECT a + 1`.
         var isColumn = false
-        /// Whether to insert a comma before the name. When `_meta.*` is expanded to a list of names, all but the first
-        /// need one.
+        /// Whether to insert a comma before the name. When `_meta.*` is expanded to a list of names, every name except
+        /// the first needs a comma.
         var followsOther = false
 
         var isShared: Bool { clause == .using }

@@ -11,7 +11,7 @@ package struct SQLStatement: Sendable {
         /// The name as written, without quotes.
         package let name: String
         package let alias: String?
-        /// Identifies the `SELECT` that contains the table. A statement with subqueries has several.
+        /// Identifies the `SELECT` that contains the table. A statement with subqueries has more than one `SELECT`.
         package let scope: Int
     }
 
@@ -24,7 +24,7 @@ package struct SQLStatement: Sendable {
         package let path: String
         /// Whether the field must exist in every table in ``tables``, like a field in `JOIN … USING`.
         package let isShared: Bool
-        /// Whether the name might refer to a column alias or to a column of a subquery, rather than to a field.
+        /// Whether the name might not be a message field at all, but a column alias or a column of a subquery.
         package let mayBeOther: Bool
     }
 
@@ -51,9 +51,10 @@ package struct SQLStatement: Sendable {
     /// select them by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// Returns the internal column name for `_key` or `_value` when a query asks for it by name. For example, `SELECT
-    /// *, _key` returns the key twice. The second column gets the internal name `=_key`, so that the two can be told
-    /// apart.
+    /// Returns the internal name for a `_key` or `_value` column that a query selects explicitly.
+    ///
+    /// For example, `SELECT *, _key` has two columns for the key, because `*` includes the key too. To tell them apart,
+    /// the second column is named `=_key`.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.

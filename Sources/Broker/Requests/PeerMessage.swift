@@ -36,7 +36,8 @@ package enum PeerMessage: Sendable {
     /// schedules).
     indirect case registryProbe(RegistryProbe)
     indirect case registryProgress(RegistryProgress)
-    /// Lists the fingerprints of finished webhook events, so that no other node sends those events again.
+    /// Lists the webhook events that were delivered or dropped, so that no other node sends them again. Each event is
+    /// identified by its fingerprint.
     case webhooksDone([UInt64])
     /// Asks an event loop to report events for a trace.
     case trace(TraceOrder)
@@ -48,8 +49,8 @@ package enum PeerMessage: Sendable {
     /// Determines whether this message is returned to its sender if it cannot be delivered.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // A request goes back to its sender only if it was never sent. Once it is sent, a responder may be processing
-        // it, so it must not go to another responder.
+        // Return a request only if it has not left this node yet. Otherwise, a responder may already be processing it,
+        // and the request must not go to a second responder.
         case .request: .unsent
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
@@ -66,8 +67,8 @@ package enum PeerMessage: Sendable {
     /// Whether this message may be queued for a peer even if client traffic has filled the queue.
     ///
     /// This is allowed only for messages that revoke rights or confirm a revocation. Ordinary clients cannot flood the
-    /// queue with them. Only admins can send an `instruction`, and each event loop has at most one round of
-    /// `registryProbe` messages in progress.
+    /// queue with such messages: only admins can send an `instruction`, and each event loop sends only one round of
+    /// `registryProbe` messages at a time.
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
@@ -93,7 +94,7 @@ package enum PeerMessage: Sendable {
     package enum Reason: UInt8, Sendable {
         /// The connection is closed or is no longer a responder. It did not receive the request.
         case absent = 0
-        /// The connection has too many requests. It did not receive this one.
+        /// The responder has too many requests. It did not receive this one.
         case busy = 1
         /// The connection received the request, and then closed or stopped being a responder.
         case gone = 2

@@ -134,7 +134,7 @@ final class RequestHandler {
         requests.responderChanged(event, &context.sessions, &turn)
     }
 
-    /// Records that the connection has room for replies again.
+    /// Notes that the connection has room for replies again.
     func drained(_ connection: ConnectionID) { requests.drained(connection) }
 
     /// Cancels the requests of a closing connection, and removes it as a responder.
@@ -161,12 +161,12 @@ final class RequestHandler {
         _ command: Command.RequestReply, _ reference: RequestReference, _ participant: Participant, _ turn: inout Turn
     ) { requests.reply(command, reference, participant, &turn) }
 
-    /// Handles a request that the requester's event loop has cancelled.
+    /// Called when the requester's event loop has cancelled a request. The responder can no longer answer it.
     func withdrawn(_ id: RequestID, from connection: ConnectionID, session: String, _ turn: inout Turn) {
         requests.withdrawn(id, from: connection, session: session, context.sessions, &turn)
     }
 
-    /// Cancels a request because the requester did not receive part of the answer.
+    /// Cancels a request because one of its replies was lost on the way to the requester.
     func replyLost(_ id: RequestID, from session: String, _ turn: inout Turn) {
         requests.replyLost(id, from: session, context.sessions, &turn)
     }

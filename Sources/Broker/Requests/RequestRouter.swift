@@ -16,8 +16,8 @@ package struct RequestRouter {
     /// How many replies may wait for a congested connection. Limiting only their payload bytes is not enough: even a
     /// reply with a one-byte payload takes up hundreds of bytes.
     private static let unreadReplyLimit = 10_000
-    /// How long to wait before retrying a request, if the requester and the responder disagree about the topic's
-    /// permissions. The delay doubles with each retry.
+    /// How long to wait before retrying a request when the requester's and the responder's event loops disagree about
+    /// the topic's permissions. The delay doubles with each retry.
     private static let pauses: (first: Duration, longest: Duration) = (.milliseconds(10), .seconds(1))
 
     private let settings: ShardSettings
@@ -105,8 +105,8 @@ package struct RequestRouter {
 
     /// Sends a request to the best responder that has not declined it.
     ///
-    /// Prefers responders on this node, and then the least busy one. To judge how busy a responder is, this loop counts
-    /// the requests that it has sent there and that are still unanswered.
+    /// Responders on this node are preferred. Among the candidates, the least busy responder wins: the one with the
+    /// fewest unanswered requests from this loop.
     private mutating func assign(
         _ number: UInt64, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
@@ -130,8 +130,8 @@ package struct RequestRouter {
         }
         responders[existing: request.topic].edit(address.session) { $0.requests.insert(number) }
         requests[existing: number].responder = address
-        // Nodes older than wire version 11 cannot compare permissions. Such a node is recognized by its responders:
-        // they are announced without a topic generation.
+        // Nodes older than wire version 11 cannot compare permissions. If a responder has no topic generation, it is on
+        // such a node.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
@@ -494,8 +494,8 @@ package struct RequestRouter {
         endOpen(number, of: connection, &turn)
     }
 
-    /// Cancels a request on the responder's side after part of the answer was lost, so that the requester never gets an
-    /// answer with a hole in it. The requester sees a timeout.
+    /// Called when part of a responder's answer was lost. Cancels the request on the responder's side, so that the
+    /// requester never gets an answer with a hole in it. The requester gets a timeout instead.
     package mutating func replyLost(_ id: RequestID, from session: String, _ sessions: Sessions, _ turn: inout Turn) {
         for connection in clients.keys.sorted() {
             withdrawn(id, from: connection, session: session, sessions, &turn)
@@ -548,7 +548,8 @@ private struct PendingRequest {
     var tried: Set<String> = []
     /// Whether any responder declined because it was busy.
     var hasMetBusy = false
-    /// Whether a responder's event loop declined the request because it sees different permissions for the topic.
+    /// Whether a responder's event loop declined the request because it disagrees with this loop about the topic's
+    /// permissions.
     var hasMetOtherPermissions = false
     /// When the current pause ends; nil if the request is not pausing.
     var pauseEnd: MonotonicTime?

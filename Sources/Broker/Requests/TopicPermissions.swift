@@ -4,8 +4,8 @@ import Model
 /// on every user's rights.
 package struct TopicPermissions: Equatable, Sendable {
     package let generation: UInt32
-    /// When and where the topic was created. The owner and the groups are set at creation, so comparing `creation` also
-    /// compares them.
+    /// When and where the topic was created. This value also stands for the topic's owner and groups, because they
+    /// never change after creation.
     private let creation: Stamp
     private let mask: PermissionMask
 

@@ -22,8 +22,8 @@ final class RetainedHandler {
         return context.ledger.retain(draft, generation: generation)
     }
 
-    /// Deletes the retained message of a deleted topic. A failure is harmless, because readers ignore a retained
-    /// message whose topic has been deleted, even if the name is used again.
+    /// Deletes the retained message of a deleted topic. If this fails, no harm is done: readers ignore the old message,
+    /// even if a new topic with the same name is created.
     func deleteRetained(of name: TopicName) {
         if context.topics.index(of: .retained) != nil {
             _ = context.ledger.publish([RetainedMessage.deletion(of: name)])

@@ -43,8 +43,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the row that stores a message in the table `$retained`. The message's payload goes into a header of the
-    /// row. The ``marker`` header is left out, so the row has no more headers than the message.
+    /// Builds the row that stores a message in the table `$retained`. The row keeps the message's headers, except
+    /// ``marker``. In its place, the row gets a header that holds the payload. So the number of headers does not grow.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)

@@ -7,7 +7,7 @@ import Model
 struct PendingInstructions {
     /// The requests that wait for their replies, oldest first.
     private var waiting = Deque<(connection: ConnectionID, reference: RequestReference)>()
-    /// How many of the oldest requests in `waiting` must fail, because their instructions may have been lost.
+    /// How many requests at the front of `waiting` must fail, because their ``UserInstruction`` may have been lost.
     private var doubtfulCount = 0
 
     /// Defers the reply to a request. Call this right after sending the request's ``UserInstruction``.

@@ -20,7 +20,8 @@ extension [TopicFilter] {
 }
 
 extension ConsumerSubscription.ID {
-    /// The estimated memory that this id uses, in bytes. Includes 128 bytes for the result of the subscribe request.
+    /// The estimated memory for a pending subscribe request, in bytes: the subscription's id, plus 128 bytes for the
+    /// result.
     var pendingBytes: Int { 128 + filter.pendingBytes + (group?.utf8.count ?? 0) }
 }
 

@@ -14,7 +14,7 @@ package struct Session {
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The session's wildcard filters.
     var wildcards = SessionWildcards()
-    /// The number of cursor entries that the node keeps for this session. It is limited by
+    /// The number of entries in the `since` cursors that the node keeps for this session. It is limited by
     /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
@@ -22,7 +22,7 @@ package struct Session {
     /// The message filters (selectors) of the session's subscriptions. The size limit for selectors applies to the
     /// whole connection. The connection's main session tracks the total size.
     var selectors = SelectorStore()
-    /// If this is an additional session on a connection, the id of that connection; nil for a main session.
+    /// For an additional session, the id of the connection that it belongs to; nil for the connection's main session.
     let root: ConnectionID?
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
@@ -36,8 +36,8 @@ package struct Session {
     /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
     /// answered. It is reset when `count` reaches 0.
     private var consumerRequests = (count: 0, bytes: 0)
-    /// How many start positions this session holds. While a wildcard subscription is being set up, it holds one for
-    /// each matching topic. A position that must still be read from the log counts twice. See
+    /// How many start positions this session holds. During its setup, a wildcard subscription holds one start position
+    /// for each matching topic. A position counts twice while it waits to be read from the log. For the limit, see
     /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
@@ -58,8 +58,11 @@ package struct Session {
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
-    /// The approximate memory of the session in bytes. A subscription takes about 1 KiB, a followed topic about 256
-    /// bytes, a start position about 128 bytes, and an unanswered request about 512 bytes plus its data.
+    /// The approximate memory of the session in bytes. The estimate counts:
+    /// - 1 KiB for each subscription
+    /// - 256 bytes for each topic that the session receives messages from
+    /// - 128 bytes for each start position
+    /// - 512 bytes for each unanswered request, plus the request's data
     var byteCount: Int {
         let ofSubscriptions = (subscriptions.count + tasks.count) * 1_024 + selectors.size + pendingCursorEntries * 64
         let ofRequests = pendingCount * 512 + pendingStarts * 128 + pendingBytes
@@ -89,9 +92,8 @@ package struct Session {
         consumerRequests.bytes += bytes
     }
 
-    /// Notes that a consumer request has been answered. The size of that request is not known here, because the session
-    /// keeps only the total size of the requests. So the total stays the same until all requests are answered, and then
-    /// drops to 0.
+    /// Notes that a consumer request has been answered. The session knows only the total size of its consumer requests,
+    /// not the size of each one. So the total stays the same until all of them are answered, and then drops to 0.
     mutating func completeConsumerReply() {
         completeDeferredReply()
         consumerRequests.count -= 1

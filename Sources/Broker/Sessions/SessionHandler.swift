@@ -52,7 +52,7 @@ final class SessionHandler {
         context.sessions.insert(session)
     }
 
-    /// Sets the session's principal after it has been verified, and replies to the authentication request.
+    /// Gives the session a principal that has already been verified, and replies to the authentication request.
     func authenticate(
         _ sessionIndex: SessionIndex, as principal: Principal, _ reference: RequestReference, _ turn: inout Turn
     ) {
@@ -108,8 +108,8 @@ final class SessionHandler {
             return turn.cancel(.token(connection))
         }
         let warning = expiry - context.settings.expiryWarning
-        // With a short-lived token, the time for the warning may already have passed. Wait a while anyway. Otherwise a
-        // client that renews its token after each warning would renew in a tight loop.
+        // If the client has just renewed a short-lived token, the next warning may already be due. Delay that warning.
+        // Otherwise a client that renews its token after each warning would renew in a tight loop.
         let pause: Duration = wasWarned ? min(context.settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }

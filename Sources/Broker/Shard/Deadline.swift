@@ -29,8 +29,8 @@ enum Deadline: Hashable {
     /// A node has been unreachable for too long. The requests that were routed to it now fail.
     case cutOff(NodeID)
     case groups
-    /// It is time to check again whether this event loop has processed a queue group's record. A client is waiting for
-    /// that record in order to join the group.
+    /// A client is waiting to join a queue group. It is time to check again whether this event loop has processed the
+    /// group's record.
     indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
     /// It is time to check whether delayed messages (``HeldDeliveries``) can now be sent to group members.
     case heldDeliveries
@@ -46,7 +46,7 @@ enum Deadline: Hashable {
     case traces
     /// A request for trace events (``TraceOrder``) expires because it was not renewed.
     case traceOrders
-    /// It is time to check whether clients have read the messages that are being traced. The check is a ping. If a
-    /// client does not answer in time, the shard measures how much output is queued for it.
+    /// It is time to check whether clients have read the traced messages. To find out, the shard pings each client. If
+    /// a client does not answer in time, the shard measures how much output is queued for that client.
     case receipts
 }

@@ -13,7 +13,7 @@ struct Expiries {
 
     /// Something that can time out.
     enum Item: Hashable {
-        /// A request of one of this loop's clients, by its number.
+        /// A request that a client of this loop has made. The value is the request's number.
         case request(UInt64)
         /// The delay before a request is sent again. The value is the request's number.
         case requestPause(UInt64)
@@ -21,8 +21,8 @@ struct Expiries {
         case openRequest(ConnectionID, UInt64)
         /// A queue group message that a client of this loop has to acknowledge. The number identifies the delivery.
         case openDelivery(ConnectionID, UInt64)
-        /// A queue group message that this event loop has sent to a member on any node, and that is not yet
-        /// acknowledged. The number identifies the delivery.
+        /// This event loop has sent a message to a member of a queue group, and is waiting for the acknowledgement. The
+        /// member may be on any node. The number identifies the delivery.
         case flight(UInt64)
     }
 
@@ -51,8 +51,8 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The sort key for items that expire at the same time. A request's pause and its timeout have the same key, but
-    /// the pause always expires earlier. All other keys are unique.
+    /// The sort key for items that expire at the same time. Only the `request` and `requestPause` items of one request
+    /// have the same key. That does no harm, because `requestPause` always expires earlier.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

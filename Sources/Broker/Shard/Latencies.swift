@@ -7,7 +7,8 @@ package enum Latency: Int, CaseIterable, Sendable {
     /// How long a message that was published on another node takes to reach the sockets of live subscribers on this
     /// node. The time includes any difference between the two nodes' clocks.
     case peerDelivery
-    /// From the arrival of a publish to its acknowledgement, for each acknowledgement level.
+    /// The time from when a published message arrives until the node acknowledges it. There is one case for each
+    /// acknowledgement level.
     case accepted, stored, replicated
 }
 
@@ -40,8 +41,8 @@ package struct LatencyHistogram: Equatable, Sendable {
 
 /// Measures latencies, but reads the clock only once for each iteration of the event loop.
 ///
-/// This type keeps each message's start time until the end of the iteration, when the messages are written to the
-/// sockets. Messages with the same start time share an entry.
+/// During an iteration, this type collects the start time of each message. Messages with the same start time share an
+/// entry. At the end of the iteration, the messages are written to the sockets, and they all get the same end time.
 package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []

@@ -4,8 +4,8 @@ import Model
 package enum PacedWork {
     /// Announcing the subscriber counts of ordinary topics.
     case ordinaryCounts
-    /// Announcing the subscriber counts of system topics. They have a separate queue. Otherwise, anonymous clients
-    /// could delay them by subscribing to many ordinary topics.
+    /// Announcing the subscriber counts of system topics. These announcements have their own queue, so that anonymous
+    /// clients cannot delay them by subscribing to many ordinary topics.
     case systemCounts
     /// Announcing that topic members have left.
     case departures
@@ -17,7 +17,8 @@ package enum PacedWork {
     /// The maximum number of announcements of one kind that a node sends per second. Announcements share a thread with
     /// replication, and have the higher priority. So too many announcements would delay replication.
     private static let announcementsPerSecond = 20_000
-    /// How many times per second one event loop may tell a client about a new subscriber count.
+    /// The maximum number of notices about subscriber counts that one event loop sends per second, to all its clients
+    /// together.
     private static let noticesPerSecond = 20_000
 
     func perSecond(loops: Int) -> Int {
@@ -47,8 +48,8 @@ package struct PacedQueue<Element: Hashable> {
 
     func contains(_ element: Element) -> Bool { waiting.contains(element) }
 
-    /// Returns true if the caller must process the element now. Otherwise, queues the element, and ``next(_:)`` returns
-    /// it later.
+    /// Returns true if the caller must process the element now. Returns false if the element was queued; ``next(_:)``
+    /// returns it later.
     package mutating func admit(_ element: Element, _ turn: inout Turn) -> Bool {
         if waiting.isEmpty, acquire(&turn) { return true }
         waiting.append(element)

@@ -1,9 +1,9 @@
 import Model
 import Synchronization
 
-/// Limits the payloads of the requests, replies and group messages that wait for one event loop.
+/// Limits the total payload size of the requests, replies and group messages that are queued for one event loop.
 ///
-/// The sender's thread reserves the bytes, so the limit holds even while the loop is blocked.
+/// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class PayloadBudget: Sendable {
     /// Payloads up to this size are always admitted, so that a flood of large messages does not stop small ones.
     /// ``WaitingInputs`` limits their number.
@@ -22,8 +22,10 @@ package final class PayloadBudget: Sendable {
     /// - Parameter limit: in bytes. The default is 64 MiB.
     package init(limit: Int = 64 << 20) { self.limit = limit }
 
-    /// Reserves room for a message, or declines the message. A reply cannot be sent again, so a reply that does not fit
-    /// is replaced with an error that ends its request.
+    /// Reserves room for a message. If there is no room, declines the message, so that the sender can try again.
+    ///
+    /// Replies are an exception, because they cannot be sent again. If a reply does not fit, the requester gets an
+    /// error instead, and the request ends.
     package func admit(_ message: PeerMessage) -> Outcome {
         let bytes = message.payloadCount
         guard bytes > Self.freeBytes else { return .admitted(message, reserved: 0) }

@@ -115,17 +115,17 @@ extension Shard {
         }
     }
 
-    /// Delivers all waiting records, followed by `batch`, without a time limit. `batch` must hold the entire contents
-    /// of the event loop's mailbox.
+    /// Delivers the records that the shard has already taken from the event loop's mailbox, and then `batch`. There is
+    /// no time limit. `batch` must hold everything that was still in the mailbox.
     package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliverer.deliverAll(through: batch, &turn)
     }
 
-    /// Delivers a limited number of waiting records, in sequence order. See ``DeliveryBacklog``.
+    /// Delivers the next few waiting records, in sequence order. See ``DeliveryBacklog``.
     ///
-    /// - Parameter count: how many records the shard may take from the mailbox at once.
+    /// - Parameter count: the maximum number of records to move from the mailbox to the backlog at once.
     /// - Returns: whether there were any records.
     @discardableResult package func deliverStep(takingAtMost count: Int, at now: Now, into effects: inout [ShardEffect])
         -> Bool
@@ -136,8 +136,8 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliverer.deliverStep(&turn)
-        // Records may have arrived in the mailbox while the shard worked on its backlog. They do not wake the event
-        // loop, so fetch them now.
+        // New records may have arrived in the mailbox while the shard was delivering older ones. Nothing will wake the
+        // event loop for the new records, so fetch them now.
         if hadBacklog { deliverer.fillBacklog(takingAtMost: count) }
         return true
     }
@@ -192,8 +192,8 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        // Report a lost instruction only if all nodes understand instructions. A node that is too old for them always
-        // causes a loss. That loss is harmless, because instructions do not apply to any client of such a node.
+        // Report a lost ``UserInstruction`` only if all nodes support instructions. An instruction for an older node is
+        // always lost. That is harmless, because instructions do not apply to that node's clients.
         case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
         case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break

@@ -68,8 +68,8 @@ extension Shard {
         context.sessions.remove(sessionIndex, &turn)
     }
 
-    /// Called when the connection's outbound queue exceeds its limit. The session leaves the live stream and reads from
-    /// the log.
+    /// Called when the connection's outbound queue exceeds its limit. The session stops getting messages as they
+    /// arrive. It catches up from the log instead.
     package func congested(_ connection: ConnectionID, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }

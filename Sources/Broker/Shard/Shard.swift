@@ -161,12 +161,12 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         context.counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
-    /// Returns the connection that is waiting for a read's result, or nil if the read must finish even after its
-    /// connection closes.
+    /// Returns the connection that is waiting for the result of a read. Returns nil for a read that must finish even if
+    /// the client disconnects.
     package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
 
-    /// Before the shard handles the result of a read, it must deliver all records up to the returned local sequence
-    /// number. Call this method when the result arrives.
+    /// Returns the local sequence number of the last record that the shard must deliver before it handles the result of
+    /// a read. Call this method when the result arrives.
     package func lastRecordNeeded(for id: ReadID, _ result: Result<TopicPage, Refusal>) -> UInt64 {
         result.lastRecordNeeded(for: agenda.purpose(of: id), from: context.ledger)
     }

@@ -74,8 +74,8 @@ package final class ShardContext {
     /// Call this before checking permissions. Otherwise, a busy loop could still allow access to a topic after another
     /// loop has told a client that the topic is private.
     ///
-    /// If the ``DeliveryBacklog`` is long, this call may not apply every change. That is safe, because each input waits
-    /// until the loop has applied all earlier changes (``Prerequisite``, ``WaitingInputs``).
+    /// If the ``DeliveryBacklog`` is long, some changes may still be pending after this call. That is safe, because the
+    /// loop never processes an input before the changes that arrived ahead of it (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
 
     /// Whether this loop has yet to apply a change that affects the permissions of a topic.
@@ -164,11 +164,11 @@ package final class ShardContext {
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
 
-    /// Counts the presence entries of this event loop. Before `user` adds an entry, the caller compares this count with
-    /// the loop's limit. Each topic member, responder and group member has one entry.
+    /// Returns the number of presence entries on this event loop. Each topic member, responder and group member has one
+    /// entry. The caller compares the result with the loop's limit before `user` adds an entry.
     ///
-    /// If `user` has few entries, the count is deliberately too low. That user can then add entries even if other users
-    /// have reached the limit.
+    /// If `user` has only a few entries, an allowance is subtracted from the result. This lets the user add entries
+    /// even after other users have used up the limit.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
         return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))

@@ -22,8 +22,8 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended because its cursors did not fit into the memory quota of any of its
-        /// users.
+        /// How often a consumer group was suspended because its cursors needed too much memory. This happens when no
+        /// user in the group has enough memory quota left.
         case groupSuspensions
     }
 

@@ -52,7 +52,7 @@ package enum ShardEffect: Sendable {
     /// Runs a query outside the event loop. Pass each chunk of the result to the shard's method `queried`, or an error
     /// to `queryRefused`. After each chunk, wait for a `resumeQuery` effect before you pass the next one.
     indirect case query(QueryID, QueryTask)
-    /// The connection has room for another chunk of a query.
+    /// The connection has room for the next chunk of a query's result.
     case resumeQuery(QueryID)
     /// Cancels a query. No answer is expected.
     case cancelQuery(QueryID)
@@ -70,11 +70,11 @@ package enum ShardEffect: Sendable {
     /// Sends a message to an event loop of any node, including this one. The message is passed to the method `route` of
     /// the receiving shard. If it cannot be delivered, it is passed to the method `lost` of the sending shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Asks for a call to the shard's method `sendingConfirmed`. Make that call once every earlier peer message has
-    /// either been queued for its node or been reported through `lost`.
+    /// Asks the caller to call the shard's method `sendingConfirmed` once all earlier peer messages are handled. A
+    /// message is handled when it has been queued for its node or passed to the method `lost`.
     case confirmSending
-    /// Lists the members who are present in a topic. If there are more than `limit`, the result contains only their
-    /// number. Pass the result to the shard's method `presenceListed`.
+    /// Lists the members who are present in a topic. If there are more than `limit` members, the result says only how
+    /// many there are. Pass the result to the shard's method `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)
     /// Stops reading the connection's socket, because the connection has exceeded its request rate.
     case hold(ConnectionID)

@@ -65,9 +65,9 @@ package struct ShardSettings: Sendable {
         package let pendingBytes = 32 << 20
         /// The maximum number of start positions that a connection can hold; default 8,192.
         ///
-        /// A wildcard subscription can ask for earlier messages. During its setup, such a subscription holds one start
-        /// position for each matching topic. A position counts twice while it waits to be read from the log. At the
-        /// limit, further subscriptions of this kind wait.
+        /// A wildcard subscription can ask for earlier messages. The node then looks up in the log where to start in
+        /// each matching topic. The connection holds these start positions until the subscription is set up. Each
+        /// queued lookup also counts as one position. At the limit, further subscriptions of this kind wait.
         package let pendingStarts = 8_192
     }
 
@@ -131,8 +131,8 @@ package struct ShardSettings: Sendable {
         /// The maximum number of presence entries on one event loop; default 20,000. There is one entry for each topic
         /// member, responder and group member.
         ///
-        /// When the limit is reached, users with few entries (less than 5% of the limit) may still add more. They can
-        /// exceed the limit by 25% in total.
+        /// A user with few entries (less than 5% of the limit) may still add more after the limit is reached. So the
+        /// loop can exceed the limit, but by at most 25%.
         package var perLoop = 20_000
         /// The maximum number of topics in which a connection can be present; default 1,000.
         package var perConnection = 1_000
@@ -181,8 +181,8 @@ package struct ShardSettings: Sendable {
         /// The maximum number of queue groups with acknowledgements in the cluster; default 1,000. A user who is not an
         /// admin can have at most half that number.
         package let limit = 1_000
-        /// The per-topic limit on queue groups that use acknowledgements; default 100. A user without permission to
-        /// manage the topic can use at most half of this limit.
+        /// The maximum number of queue groups with acknowledgements in one topic; default 100. A user who may not
+        /// manage the topic can have at most half that number.
         package var perTopic = 100
         /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
         /// Further messages remain in the log.
@@ -212,8 +212,8 @@ package struct ShardSettings: Sendable {
         /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
         /// longer than ``takeoverDelay``, because the node must first discover its peers.
         package let firstTakeover: Duration = .seconds(5)
-        /// The topic `$groups` deletes its old records. To keep an unchanged queue group from being lost, the node
-        /// saves the group again after `$groups` has grown by this many records. Default 10,000.
+        /// The node saves an unchanged queue group again after the topic `$groups` has grown by this many records.
+        /// `$groups` deletes its old records, so the group would otherwise be lost. Default 10,000.
         package var refreshInterval: UInt64 = 10_000
         /// How long a group without members is remembered; default 14 days.
         package let lifetime: Duration = .seconds(14 * 86_400)
@@ -227,8 +227,8 @@ package struct ShardSettings: Sendable {
 
     /// The limits for consumers and consumer groups.
     package struct ConsumerSettings: Sendable {
-        /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can use
-        /// at most half of this limit.
+        /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can have
+        /// at most half that number.
         package var limit = 200_000
         /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the
         /// records in memory.
@@ -237,8 +237,8 @@ package struct ShardSettings: Sendable {
         /// MiB. Further messages are read from the log when a member has room for them.
         package var groupMessageBytes = 32 << 20
         /// How many bytes the cursors of one user's consumer groups may use on one event loop; default 64 MiB. When the
-        /// user reaches this limit, further groups are suspended. A group whose cursors use little memory is never
-        /// suspended.
+        /// user reaches this limit, further groups are suspended. Small groups, which use at most 1/256 of the limit,
+        /// are exempt.
         package var groupPositionBytes = 64 << 20
     }
 }

@@ -18,8 +18,9 @@ package struct Turn {
 
     package init(at now: Now) { self.now = now }
 
-    /// Swaps the pending deadlines, reads and effects with those of the shard, which avoids copying them. The shard
-    /// calls this twice: to lend them to the turn before it processes an input, and to take them back afterwards.
+    /// Swaps the turn's agenda (its pending deadlines and reads) and effects with the arguments. The shard calls this
+    /// before it processes an input, to lend its own values to the turn. It calls this again afterwards to get them
+    /// back. Swapping avoids a copy.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)

@@ -11,10 +11,11 @@ import Model
 ///
 /// Inputs run in arrival order. Records that arrive after an input do not make it wait longer.
 package struct WaitingInputs {
-    /// When this many inputs are waiting, the event loop delivers all pending records without pausing. This keeps the
-    /// queue from growing further.
+    /// The maximum number of waiting inputs. At this limit, the event loop delivers all pending records without
+    /// pausing, so that the inputs have nothing left to wait for.
     private static let limit = 65_536
-    /// The event loop does the same when the inputs hold this many bytes: 64 MiB.
+    /// When the waiting inputs hold this many bytes (64 MiB), the event loop delivers all pending records without
+    /// pausing.
     private static let byteLimit = 64 << 20
 
     private var inputs = Deque<(sequence: UInt64, bytes: Int, run: () -> Void)>()
@@ -50,8 +51,8 @@ extension PeerMessage {
         if case .deliveryAcknowledged = self { true } else { false }
     }
 
-    /// Before a shard handles this message, it must deliver all records up to the returned local sequence number. Call
-    /// this method when the message arrives.
+    /// Returns the local sequence number of the last record that a shard must deliver before it handles this message.
+    /// Call this method when the message arrives.
     package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
         switch self {
         case .directory(.save), .consumer(.inquiry), .consumer(.answer), .numbering(.locate): ledger.lastSequence
@@ -86,12 +87,13 @@ extension Result<TopicPage, Refusal> {
         return page.messages.reduce(overhead) { $0 + overhead + $1.record.payloadCount }
     }
 
-    /// Before a shard handles this result, it must deliver all records up to the returned local sequence number. Call
-    /// this method when the result arrives.
+    /// Returns the local sequence number of the last record that a shard must deliver before it handles the result of
+    /// this read. Call this method when the result arrives.
     func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
         switch purpose {
-        // These reads are cancelled or only answer a request, so live delivery does not have to catch up with them.
+        // A cancelled read (nil) or a one-time lookup does not lead to live delivery. So its result needs to wait only
+        // for topic changes, not for messages.
         case nil, .history, .row: return ledger.lastTopicChange
         default: return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
         }

@@ -33,8 +33,8 @@ package final class Feeds {
 
     /// Switches a session to live delivery of a topic's messages.
     ///
-    /// Normally, the session joins the topic's list of receivers, which all get every message. The shard instead checks
-    /// each message separately for this session if any of these is true:
+    /// Normally, the session joins the topic's list of receivers, and everyone on that list gets every message. But in
+    /// these cases, the shard must check each message separately for this session:
     /// - The session filters the topic's messages.
     /// - Some of the topic's messages are visible only to certain readers.
     /// - The client has already seen messages that this loop has not delivered yet.
@@ -81,13 +81,13 @@ package final class Feeds {
     /// old partitions, one *summary entry* can replace them.
     ///
     /// Older clients do not understand summary entries. So by default, the result has both the summary entry and the
-    /// old partitions. The old partitions are left out only if the client's `since` cursor also had a summary entry in
-    /// place of old partitions.
+    /// old partitions. A newer client shows that it understands them through its `since` cursor: that cursor has a
+    /// summary entry, and omits the old partitions. For such a client, the result omits them too.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = context.topics[topic]
-        // Add summary entries only for a topic on disk. In a memory topic, another node may have messages that this
-        // node never received. So this node cannot say that a partition is completely read.
+        // A summary entry says that the client has read all of a node's old partitions. This node can know that only
+        // for a topic on disk. In a memory topic, another node may have messages that this node never received.
         if state.definition.durability == .disk, context.topics.deliveredThrough >= context.peers.ended.through {
             complete(&startCursor, state)
         }
@@ -115,8 +115,8 @@ package final class Feeds {
         context.sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 
-    /// Makes the session with this name skip the topic's next message, by taking it off the topic's broadcast list. The
-    /// session returns to the list at the end of the batch.
+    /// Takes the session with this name off the topic's broadcast list, so that it can skip the topic's next message.
+    /// The session returns to the list at the end of the batch.
     func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -146,7 +146,7 @@ package final class Feeds {
                 selected.passes(context.sessions[sessionIndex].feeds[existing: topic].selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
-            // During a snapshot, the subscriber has not received this row yet, so it needs no delete event.
+            // The subscriber is still receiving its snapshot and has not got this row yet. So it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Authorizer.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
@@ -192,8 +192,8 @@ package final class Feeds {
         if context.sessions[sessionIndex].isCongested,
             !context.sessions[sessionIndex].feeds[existing: topic].unseen.offsets.isEmpty
         {
-            // The connection is congested, so try again later. If a page of messages is sent before then, the notice
-            // goes out with that page.
+            // The connection is congested, so try again later. If the subscriber gets a page of messages before then,
+            // the new cursor is sent with that page.
             context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled = true
             turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
             return
@@ -327,8 +327,8 @@ package final class Feeds {
         startFeed(TopicFeed(selectors: selectors, stage: stage), sessionIndex, topic, &turn)
     }
 
-    /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an
-    /// empty array means none.
+    /// Returns the selectors that decide which of a topic's messages a session receives. If the result is nil, the
+    /// session receives all messages. If the array is empty, the session receives none.
     ///
     /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName, wildcards: [TopicFilter]? = nil) -> [Selector]? {

@@ -15,11 +15,10 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// Filters that no subscription uses any more. This loop asks the other nodes to drop them, but only at a limited
-    /// rate.
+    /// Filters that no subscription uses any more. This loop withdraws them from the other nodes at a limited rate.
     ///
-    /// In addition, whenever this loop announces a new filter, it withdraws the oldest unused one. So unused filters
-    /// cannot pile up on the other nodes.
+    /// Whenever this loop announces a new filter, it also withdraws the oldest unused one. So unused filters cannot
+    /// pile up on the other nodes.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
@@ -31,14 +30,14 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// The other nodes should forward the messages that match this filter. Nil for announcements from
-        /// ``announce(for:_:)``, which only wait for a confirmation.
+        /// The filter whose messages the other nodes should forward. Nil if the announcement comes from
+        /// ``announce(for:_:)``, which asks for no messages.
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
     }
 
-    /// - Parameter limit: how long a subscription waits for the other nodes to confirm.
+    /// - Parameter limit: how long a subscription waits for the other nodes to confirm an announcement.
     package init(limit: Duration, loops: Int = 1) {
         self.limit = limit
         unused = PacedQueue(.unusedInterests, loops: loops)
@@ -75,7 +74,8 @@ package struct Interests {
         if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
     }
 
-    /// Takes the next batch of unused filters, and tells the other nodes to stop forwarding the matching messages.
+    /// Tells the other nodes to stop forwarding messages for filters that are no longer used. Each call handles one
+    /// batch of filters.
     mutating func withdrawUnused(_ turn: inout Turn) {
         var filters: [TopicFilter] = []
         while let filter = unused.next(&turn) { filters.append(filter) }
@@ -103,8 +103,8 @@ package struct Interests {
     /// Makes a subscription wait until the other nodes have confirmed the announcement `id`.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes a subscription wait for its own confirmation from the other nodes. Used when a responder or group member
-    /// joins.
+    /// Makes a subscription wait for a confirmation from the other nodes. No other subscription shares this
+    /// confirmation. Used when a responder or group member joins.
     ///
     /// - Returns: the id to pass to `confirmed`.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
@@ -113,8 +113,8 @@ package struct Interests {
         return id
     }
 
-    /// Asks the other nodes to confirm that they have processed this loop's announcements so far, such as a new
-    /// responder or group member.
+    /// Asks the other nodes to confirm that they have processed everything that this loop has announced. For example,
+    /// the loop may have announced a new responder or group member.
     package mutating func confirmAnnouncements(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = announce(for: task, &turn)
         turn.emit(.confirmAnnouncements(id))

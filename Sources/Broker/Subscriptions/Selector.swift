@@ -21,9 +21,9 @@ package struct Selector: Hashable {
         let value: ExpectedJSON
     }
 
-    /// A 128-bit hash of a list of fields, used as a cache key. The list itself would be a slow key: comparing two
-    /// lists takes almost as long as checking a message against one. A client cannot construct a collision, because
-    /// `Hasher` has a secret random key.
+    /// A 128-bit hash of a list of fields, used as a cache key. The list itself would be too slow as a key: comparing
+    /// two lists takes almost as long as the match that the cache is meant to save. A client cannot construct a
+    /// collision, because `Hasher` has a secret random key.
     fileprivate struct Fingerprint: Hashable {
         private let first: Int
         private let second: Int
@@ -138,7 +138,8 @@ extension Command.Condition {
     }
 }
 
-/// The selectors of a connection's subscriptions. Equal selectors are stored and counted only once.
+/// The selectors of a connection's subscriptions. Equal selectors are stored only once, and count only once toward
+/// `size`.
 struct SelectorStore {
     private var uses: [Selector: Int] = [:]
     /// The size of all selectors in bytes.

@@ -12,14 +12,14 @@ struct SessionWildcards {
     /// Every session starts with a copy of this empty tree. Copying it is much faster than creating a new one.
     private static let noFilters = FilterTree<Void>()
 
-    /// ``costPerTopic`` grows by 1 for every 32 filter levels. Matching a topic against 32 levels takes about as long
-    /// as all the other work for that topic.
+    /// The number of filter levels that add 1 to ``costPerTopic``. Matching a topic against this many levels takes
+    /// about as long as all the other work for that topic.
     private static let levelsPerUnitOfWork = 32
 
     private var filters = noFilters
-    /// For each shape, how many of the session's filters have that shape.
+    /// The number of filters with each shape (pattern of wildcard levels).
     private var shapes: [String: Int] = [:]
-    /// The sum of the level counts of all shapes in `shapes`.
+    /// The total number of levels in all keys of `shapes`.
     private var levelCount = 0
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
@@ -85,8 +85,11 @@ struct SessionWildcards {
         if shapes.count > others { quotas.insert(Self.shape(of: filter), besides: others, for: owner) }
     }
 
-    /// Removes a filter. The user's quota counts *shapes*: filters without their words, such as `/+` for `a/+`. If the
-    /// session has no other filter of the same shape, it releases that shape from the quota.
+    /// Removes a filter and updates the user's quota.
+    ///
+    /// The quota counts *shapes*. A filter's shape is just its slashes and wildcards: `a/+` and `b/+` both have the
+    /// shape `/+`. When the session's last filter of a shape is removed, the session is no longer charged for that
+    /// shape.
     mutating func remove(_ filter: TopicFilter, _ quotas: inout WildcardQuotas) {
         let before = shapes.count
         remove(filter)

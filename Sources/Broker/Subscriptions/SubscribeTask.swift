@@ -9,8 +9,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// A session may have only a limited number of entries in its `since` cursors. This is how many entries this task
-    /// counts toward that limit. They stop counting when the subscription is set up.
+    /// The number of `since` cursor entries that are charged to the session for this task. Each session has a limit on
+    /// such entries. The charge ends when the subscription is set up.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -20,13 +20,13 @@ package struct SubscribeTask {
     let channel: ChannelOptions
     /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
-    /// The topic's generation at the time when the queue group's record was stored; nil if the group has no record.
+    /// The generation that the topic had when the queue group's record was stored; nil if the group has no record.
     var groupGeneration: UInt32?
     /// Whether all nodes have been told that this connection is a responder or group member. Also true if the nodes do
     /// not need to be told.
     var isAnnounced: Bool
-    /// The subscription may have to wait until other nodes confirm an announcement. This is the id of that
-    /// announcement; nil if the subscription is not waiting.
+    /// The id of the confirmation that the subscription is waiting for; nil if it is not waiting. For example, the
+    /// other nodes may have to confirm that they will forward the topic's messages.
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
@@ -45,7 +45,8 @@ package struct SubscribeTask {
     /// Whether the subscription needs neither a start position from the log nor a confirmation from other nodes.
     var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && group == nil }
 
-    /// The start position that the log returned for a topic; nil if the topic was created after the lookup.
+    /// The page that the log returned when the subscription's start position in this topic was looked up. Nil if the
+    /// topic was created after the lookup.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
         guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
         return found.page

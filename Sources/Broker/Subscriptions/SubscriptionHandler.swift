@@ -62,8 +62,8 @@ final class SubscriptionHandler {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: how many entries the client's `since` cursors have. They count towards the session's limit
-    ///   until the subscription is set up.
+    /// - Parameter entries: the number of entries in the client's `since` cursors. This number counts towards the
+    ///   session's limit until the subscription is set up.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -71,9 +71,9 @@ final class SubscriptionHandler {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // The session may still have a grant (extra rights) from an earlier subscription to this topic, if the request
-        // to unsubscribe is still queued. Replace or remove that grant. The protocol adapter no longer checks when the
-        // old grant expires, so the new subscription would keep the rights forever.
+        // A subscription can give the session extra rights on its topic (a grant). If an earlier unsubscribe request is
+        // still queued, the old grant is still in place, but nothing checks its expiry any more. Replace or remove the
+        // old grant, or the session would keep those rights forever.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }
@@ -132,8 +132,8 @@ final class SubscriptionHandler {
         let topic = try topicHandler.findOrCreate(
             name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
-        // Do not reveal that the topic exists. A client that asks to consume a missing topic is told that it may not
-        // consume. So prefer that same error here, instead of saying that the client may not read.
+        // Do not reveal that the topic exists. For a missing topic, a client that wants to consume gets the error "may
+        // not consume". So prefer that error here too, rather than "may not read".
         throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -161,8 +161,8 @@ final class SubscriptionHandler {
         topicWorker.runOrEnqueue(.start(id), sessionIndex, &turn)
     }
 
-    /// Tells all nodes about a responder or group member before its subscription goes live. This way, it can receive
-    /// any request or message that is sent after the subscribe reply.
+    /// Tells all nodes about a responder or group member before its subscription goes live. This way, the client can
+    /// receive any request or message that is sent after the subscribe reply.
     private func announce(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact else {
             preconditionFailure("only a topic has responders and groups")
@@ -186,10 +186,10 @@ final class SubscriptionHandler {
     /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
     ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // Skip the fast path if the subscription has a grant (extra rights on the topic). The call to
-        // `deliverThroughHeads` below can end an earlier subscription to the same topic, and that would remove the
-        // grant. The normal setup avoids this problem: it stores a task, and the grant is kept as long as the task
-        // exists.
+        // Skip the fast path if the subscription has a grant (extra rights on the topic), because the grant could get
+        // lost. `deliverThroughHeads` below can end an earlier subscription to the same topic, and ending a
+        // subscription removes the grant. The normal setup is safe: it stores the task, and a stored task keeps the
+        // grant alive.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -226,8 +226,10 @@ final class SubscriptionHandler {
         awaitGroupRecord(id, through: context.sessions[sessionIndex].lastWrite, &turn)
     }
 
-    /// Makes a new group member wait until the group's record is durable. First waits until this loop has processed the
-    /// log up to `sequence`, because the loop does not know the group before that.
+    /// Makes a new group member wait until the group's record is durable.
+    ///
+    /// This loop does not know the group until it has processed the log up to `sequence`. If the loop is not that far
+    /// yet, the method tries again later.
     func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
             let generation = task.groupGeneration

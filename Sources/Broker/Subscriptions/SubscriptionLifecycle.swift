@@ -28,8 +28,8 @@ final class SubscriptionLifecycle {
         self.groupMembers = groupMembers
     }
 
-    /// Starts live delivery for a subscription that names a single topic. The client receives first the reply, then the
-    /// gaps, then the messages.
+    /// Starts live delivery for a subscription that names a single topic. The client first receives the reply, then a
+    /// notice of any gaps (ranges of missing messages), and then the messages.
     func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id],
             let sessionIndex = context.sessions.index(of: task.connection), let name = task.filter.exact
@@ -167,9 +167,9 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // The client's cursor may cover rows that this node has not received yet. Move the cursor back to this
-            // node's latest offsets, so that the client gets those rows when they arrive. For tables that are not new,
-            // the log makes the same correction.
+            // The client may already have seen rows that this node has not received yet. Move its cursor back to this
+            // node's latest offsets, so that the client gets those rows when they arrive here. When `isNew` is false,
+            // the log corrects the cursor instead.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(
@@ -183,7 +183,7 @@ final class SubscriptionLifecycle {
     }
 
     /// Removes and returns the client's cursor for a topic that was missing or unreadable when the client subscribed.
-    /// If several subscriptions have such a cursor, sorts them by filter and returns the cursor of the last one.
+    /// If several subscriptions have such a cursor, the subscription whose filter sorts last provides the result.
     private func removePendingCursor(for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex)
         -> Cursor?
     {
@@ -345,9 +345,10 @@ final class SubscriptionLifecycle {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    /// Rechecks the access of subscribers that are still joining a topic as responders or group members. If a
-    /// subscriber has lost access, or the topic is gone, tells the other nodes to forget that subscriber. This method
-    /// does not cancel the subscription, because the last step of the setup checks access again.
+    /// Rechecks the permissions of clients that are still joining a topic as responders or group members. If a client
+    /// has lost access, or the topic is gone, this method tells the other nodes to forget that client.
+    ///
+    /// It does not cancel the client's subscription: the last step of subscribing checks the permissions again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
         for task in context.subscriptions.announcingTasks(in: name) {
             guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }

@@ -135,8 +135,8 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes the ``SubscribeTask`` of a subscription that was set up successfully. The other nodes keep forwarding
-    /// messages; they are told to stop only when a task is cancelled.
+    /// Removes the ``SubscribeTask`` of a subscription that was set up successfully. Unlike cancelling the task, this
+    /// does not tell the other nodes to stop forwarding messages.
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -169,8 +169,8 @@ package struct Subscriptions {
         return task
     }
 
-    /// Pauses the setup of a subscription until all nodes have confirmed this loop's announcements so far. An
-    /// announcement tells them, for example, about a new responder or group member.
+    /// Pauses the setup of a subscription until all nodes have confirmed the announcements that this loop has already
+    /// sent. For example, the loop announces each new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[existing: id].isAnnounced = true
         tasks[existing: id].interest = interests.confirmAnnouncements(for: id, &turn)
@@ -178,7 +178,7 @@ package struct Subscriptions {
 
     /// Pauses the setup of a subscription until its queue group has been stored durably.
     ///
-    /// - Returns: an id for this wait. The setup continues when that id is reported as confirmed.
+    /// - Returns: an id. To continue the setup, report this id as confirmed.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[existing: id].interest = announcement
@@ -212,8 +212,7 @@ package struct Subscriptions {
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
 
-    /// Makes a consumer wait for the other nodes. They must first confirm that they will forward the consumer's
-    /// messages.
+    /// Makes a consumer wait until the other nodes confirm that they will forward its messages.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 
     /// Called when the other nodes have confirmed the announcement `id`. Returns the ids of the subscribe tasks and
@@ -222,7 +221,7 @@ package struct Subscriptions {
         interests.confirmed(id, &turn)
     }
 
-    /// Called when the announcement `id` has failed. Returns the ids of the tasks that were waiting for the other nodes
-    /// to confirm it.
+    /// Called when the other nodes have failed to confirm the announcement `id`. Returns the ids of the subscribe tasks
+    /// that were waiting for it.
     mutating func interestFailed(_ id: InterestID) -> [SubscribeTask.ID] { interests.failed(id) }
 }

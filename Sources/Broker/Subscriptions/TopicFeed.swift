@@ -15,10 +15,10 @@ struct TopicFeed {
     enum Stage {
         /// The connection gets every new message, through a broadcast to the topic's list of receivers.
         case listed
-        /// The connection gets new messages, except those that the client already has. The shard checks each message,
-        /// and skips it in these cases:
+        /// The connection gets new messages, except those that the client already has. The shard skips a message if
+        /// either of these is true:
         /// - The message is at or before the cursor `seen`.
-        /// - Its local sequence number is not greater than `after`.
+        /// - The message's local sequence number is at most `after`.
         case selective(seen: Cursor, after: UInt64)
         /// The connection is catching up, and reads the messages from the log.
         indirect case reading(Reading)

@@ -11,14 +11,14 @@ package final class TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// The reply to a wildcard subscription lists all matching topics, so it can be large. If a congested client's
-    /// unread replies contain this many topic names, the node delays the client's next wildcard subscription. The delay
-    /// ends when the client has read those replies.
+    /// Limits the topic names in replies that a congested client has not read yet. At this limit, the client's next
+    /// wildcard subscription must wait until the client has read those replies. The limit is needed because the reply
+    /// to a wildcard subscription lists every matching topic.
     static let unreadTopicLimit = 4_096
 
     package enum Job {
-        /// Finds where a subscription starts in each of its topics. A wildcard can match many topics, so `after` names
-        /// the last one that is done.
+        /// Finds where a subscription starts in each of its topics. A wildcard can match many topics, so this can take
+        /// several steps. `after` is the last topic that has been handled so far.
         case start(SubscribeTask.ID, after: TopicName? = nil)
         /// Starts the session's oldest postponed wildcard subscription.
         case startPostponed
@@ -26,15 +26,15 @@ package final class TopicWork {
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
-        /// Ends subscriptions. Subscriptions with a task id below `number` were requested before this unsubscribe
-        /// request.
+        /// Ends subscriptions. `number` shows which request came first: if a subscription's task id is below `number`,
+        /// the client subscribed before it asked to unsubscribe.
         case unsubscribe([TopicFilter], RequestReference, number: UInt64)
         case leave(Leaving)
         case checkAccess(AccessCheck)
     }
 
-    /// The second half of an unsubscribe request. The subscriptions are already removed, but delivery of their topics
-    /// still has to be stopped.
+    /// The second half of an unsubscribe request. The subscriptions are already removed, but the session must still
+    /// stop following their topics.
     package struct Leaving {
         let filters: [TopicFilter]
         let reference: RequestReference
@@ -69,15 +69,14 @@ package final class TopicWork {
     /// that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
-    /// For each congested session, the number of topics listed in its unread replies. Only replies since the start of
-    /// the congestion count.
+    /// For each congested session, how many topics were listed in the replies sent since the congestion began.
     private var unreadTopics: [ConnectionID: Int] = [:]
     /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
     /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
-    /// Wildcard subscriptions that must wait, because their session has reached the limit
-    /// ``ShardSettings/ConnectionSettings/pendingStarts``. The session gets back under that limit by finishing its
-    /// other jobs. These subscriptions would block those jobs, so they are not kept in `jobs`.
+    /// The wildcard subscriptions that must wait, because their session has reached the limit
+    /// ``ShardSettings/ConnectionSettings/pendingStarts``. They can start once the session has finished other jobs. If
+    /// they waited in `jobs`, they would block those other jobs forever.
     private var postponed: [ConnectionID: Deque<SubscribeTask.ID>] = [:]
     /// The sessions that have a ``Job/startPostponed`` job in their queue.
     private var resuming: Set<ConnectionID> = []
@@ -138,7 +137,7 @@ package final class TopicWork {
             if let next = unfinished.followed.first {
                 followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
             }
-            // Remove the unfinished access check, because the new one replaces it. Otherwise they would pile up.
+            // The new access check replaces the unfinished one. Remove the old check, so that checks do not pile up.
             if !unfinished.offersTopics { _ = jobs[existing: connection].popFirst() }
         }
         jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
@@ -184,8 +183,8 @@ package final class TopicWork {
         unreadTopics[connection, default: 0] += count
     }
 
-    /// Whether the client's unread replies list too many topics. If so, its next wildcard subscription must wait until
-    /// the client has read those replies.
+    /// Whether there are too many topics in the replies that the client has not read yet. If so, the client's next
+    /// wildcard subscription must wait until the client has read those replies.
     func hasTooManyUnreadTopics(_ connection: ConnectionID) -> Bool {
         unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
     }
@@ -237,15 +236,16 @@ package final class TopicWork {
         _modify { yield &activations[connection] }
     }
 
-    /// An activation that the caller knows to exist.
+    /// The wildcard subscription that is being activated for a session. The session must have one.
     subscript(existingActivationOf connection: ConnectionID) -> WildcardActivation {
         get { activations[existing: connection] }
         _modify { yield &activations[existing: connection] }
     }
 
-    /// Adds a topic to a wildcard subscription that the session is still setting up. Does nothing if the wildcard does
-    /// not match the topic, or if the subscription's list of topics is already complete. Call this before the session
+    /// Adds a topic to the list of a wildcard subscription that is still being set up. Call this before the session
     /// starts to receive the topic's messages.
+    ///
+    /// Does nothing if the wildcard does not match the topic, or if the list is already complete.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {

@@ -180,7 +180,7 @@ final class TopicWorker {
         // Register the subscription now, so that it also covers topics that are created before the subscribe reply is
         // sent.
         let before = subscriptionLifecycle.register(task, sessionIndex, &turn)
-        // Charge the work limit for scanning the cursors. About 16 cursor entries cost as much as one topic.
+        // Scanning the cursors counts towards the work limit. About 16 cursor entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
         topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
@@ -251,8 +251,8 @@ final class TopicWorker {
             &turn)
     }
 
-    /// Starts to deliver the messages of one topic that matches a wildcard subscription. The node holds these messages
-    /// back until it has replied to the subscribe request.
+    /// Starts to deliver the messages of one topic that matches a wildcard subscription. Delivery must wait until the
+    /// node has replied to the subscribe request.
     private func release(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard feeds.reader(sessionIndex, topic)?.isHeld == true else {
             return subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
@@ -339,9 +339,9 @@ final class TopicWorker {
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                // If the client requested this subscription after the unsubscribe, keep it. The exceptions are
-                // responders and group members: the unsubscribe may make the other nodes forget them, so cancel them
-                // here too.
+                // Keep a subscription that the client requested after it sent `unsubscribe`. But if the subscription is
+                // for a responder or a group member, cancel it anyway: `unsubscribe` may make the other nodes forget
+                // that subscription.
                 if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
                     continue
                 }
@@ -389,8 +389,8 @@ final class TopicWorker {
                 context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // Count the queued read too. It needs its own count, because it stays in the queue even if the task is
-            // cancelled.
+            // Add 1 for the read that is queued below. The read is counted separately from the task, because it stays
+            // in the queue even if the task is cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))
@@ -454,7 +454,7 @@ final class TopicWorker {
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 
-    /// Finds a subscription's start position in one topic, by starting a read that was waiting in the queue.
+    /// Starts a queued read of the log. The read finds a subscription's start position in one topic.
     func readStart(
         _ start: ReadStart, of task: SubscribeTask.ID, in name: TopicName, generation: UInt32,
         _ sessionIndex: SessionIndex, _ turn: inout Turn

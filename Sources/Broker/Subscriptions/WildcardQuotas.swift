@@ -4,13 +4,14 @@
 /// Whenever a topic is created or changed, the loop must find and visit every matching subscription. A per-connection
 /// limit would not bound that work, because a user can open many connections.
 struct WildcardQuotas {
-    /// Limits the time that it takes to match a topic against one user's filters. The *shape* of a filter is its
-    /// arrangement of wildcards. All the different shapes of one user may have at most this many levels in total.
-    /// Shapes with up to ``ConsumerLimits/shallowLevels`` levels are not counted.
+    /// The maximum total number of levels in all the different shapes (arrangements of wildcards) of one user. Shapes
+    /// with up to ``ConsumerLimits/shallowLevels`` levels are not counted. Without this limit, matching a topic against
+    /// the user's filters could take too long.
     static let deepLevelsPerUser = 2_048
-    /// Each session may use this many wildcard shapes. Any further shapes count towards ``extraShapesPerUser``.
+    /// Each session may use this many shapes (arrangements of wildcards). Any further shapes count towards
+    /// ``extraShapesPerUser``.
     static let freeShapesPerSession = 16
-    /// How many additional wildcard shapes the sessions of one user may have in total. The first
+    /// The maximum number of shapes (arrangements of wildcards) in all sessions of one user. The first
     /// ``freeShapesPerSession`` shapes of each session are not counted. This limits the number of subscriptions that
     /// can match one topic.
     static let extraShapesPerUser = 1_024
@@ -68,8 +69,8 @@ struct WildcardQuotas {
         if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
     }
 
-    /// Returns the number of levels in a wildcard filter's shape. Returns nil if there are at most
-    /// ``ConsumerLimits/shallowLevels``.
+    /// Returns the number of levels in `shape`, which is a filter's arrangement of wildcards. Returns nil if the number
+    /// is at most ``ConsumerLimits/shallowLevels``.
     private static func deepLevels(in shape: String) -> Int? {
         let levels = SessionWildcards.levels(in: shape)
         return levels > ConsumerLimits.shallowLevels ? levels : nil

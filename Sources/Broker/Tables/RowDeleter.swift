@@ -32,7 +32,7 @@ final class RowDeleter {
         rowDeletions.rowRead(id, result, of: table, &context.sessions)
     }
 
-    /// Refuses the publishes that are queued for a table. Called when the table is deleted. Also called when two nodes
-    /// have created the same topic name at the same time, and the other node's topic replaces the table.
+    /// Refuses the publishes that are queued for a table. Called when the table is deleted, or replaced by another
+    /// node's topic. A table can be replaced if two nodes create a topic with the same name at the same time.
     func tableEnded(_ table: TopicName, _ turn: inout Turn) { rowDeletions.tableEnded(table, &context.sessions, &turn) }
 }

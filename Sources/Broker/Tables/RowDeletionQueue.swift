@@ -20,7 +20,8 @@ struct RowDeletionQueue {
 
     /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
-    /// Rows are read only for the first `readLimit` publishes in the queue. This limits the number of concurrent reads.
+    /// Limits the number of concurrent reads. A deletion reads its row only when it is among the first `readLimit`
+    /// items in the queue.
     private static let readLimit = 64
 
     private var items: [Item] = []
@@ -39,8 +40,8 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// The deletions that can now read the row that they will delete, each with its queue index and row key. A deletion
-    /// must wait while an earlier item in the queue has the same key.
+    /// The queue index and row key of each deletion whose row can now be read from the log. A deletion must wait while
+    /// an earlier item in the queue has the same key.
     var readable: [(index: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { index, item in
@@ -52,7 +53,7 @@ struct RowDeletionQueue {
     /// Records that the deletion at this queue index has started to read its row.
     mutating func markReading(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
 
-    /// Stores the result of a read; nil if the row does not exist.
+    /// Stores the row that a read has found. Pass nil if the row does not exist.
     mutating func found(_ row: FormerRow?, by id: ReadID) {
         guard let index = items.firstIndex(where: { $0.state == .reading(id) }) else { return }
         items[index].draft.row?.former = row

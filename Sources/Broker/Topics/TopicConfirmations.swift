@@ -35,8 +35,8 @@ struct TopicConfirmations {
     private static let timeout = Duration.seconds(2)
     /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
-    /// How long writes stop waiting for a peer that has timed out. Without this pause, a peer with a full disk would
-    /// delay every write.
+    /// After a peer has timed out, writes do not wait for that peer for this long. Otherwise a peer with a full disk
+    /// would delay every write.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes. It doubles with each probe.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -47,9 +47,10 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// Whether the write gives the topic private permissions that may take rights away from someone.
+        /// Whether the write may take rights away from someone. True only if the new permissions do not let everybody
+        /// read the topic.
         let removesRights: Bool
-        /// True if the wait timed out while the confirmation of a reachable peer was still missing.
+        /// Whether a reachable peer failed to confirm the write before the timeout.
         var isInDoubt = false
 
         fileprivate var restrictsAccess: Bool {
@@ -79,9 +80,10 @@ struct TopicConfirmations {
         let position: UInt64
         let start: MonotonicTime
         let restrictsAccess: Bool
-        /// The peers that have not confirmed the round. For each peer, this node waits for two things in turn:
-        /// 1. The peer's answer that it has this node's records up to `position`. Until then, the value is nil.
-        /// 2. The peer's own records. Meanwhile, the value holds the peer's answer.
+        /// The peers that this round is still waiting for. Each peer goes through two stages:
+        /// 1. The value is nil. The peer has not yet answered that it has this node's records up to `position`.
+        /// 2. The value is the peer's answer, which names the last registry record that the peer wrote. This node waits
+        ///    until it has received that record.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
@@ -95,7 +97,7 @@ struct TopicConfirmations {
     /// Whether no write is waiting for its confirmation.
     var isEmpty: Bool { latest.isEmpty }
 
-    /// Adds a write. It is confirmed by the next round that begins.
+    /// Adds a write. The write waits for the next round, in which this node asks the peers to confirm its writes.
     ///
     /// - Parameter replaced: the topic's definition before the write; nil if the topic did not exist.
     mutating func append(_ write: Write, replacing replaced: TopicDefinition?, _ turn: inout Turn) {
@@ -126,8 +128,8 @@ struct TopicConfirmations {
         turn.schedule(.topicConfirmations, at: .zero)
     }
 
-    /// Begins a round of confirmation, or continues the current one. If the round ends, returns the writes that it
-    /// covered. Otherwise returns an empty array.
+    /// Starts or continues a round in which the peers confirm this node's topic changes. If the round ends, returns the
+    /// writes that belonged to it. Otherwise returns an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
@@ -196,13 +198,13 @@ struct TopicConfirmations {
 }
 
 extension PermissionMask {
-    /// Whether some users may not read the topic.
+    /// Whether the mask lets only certain users read the topic.
     var isPrivate: Bool { !guest.contains(.read) }
 }
 
 extension TopicDefinition {
-    /// Whether the two definitions agree on everything that cannot change after creation. When two nodes create the
-    /// same topic at once, both requests succeed if their definitions agree in this way.
+    /// Whether the two definitions agree on everything that cannot change after creation. If they do, two nodes can
+    /// create the topic at the same time, and both requests succeed.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
     }
@@ -214,8 +216,9 @@ extension Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client that has created a private topic, if a peer does not confirm the creation in time. The
-    /// topic may not be private, because another user may have created a topic with the same name on that peer.
+    /// The error for a client that has created a private topic, if a peer does not confirm the creation in time.
+    /// Another user might have created a topic with the same name on that peer. So this node cannot promise that the
+    /// topic is private.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
@@ -238,8 +241,9 @@ package struct RegistryProbe: Equatable, Sendable {
 
     /// Builds the answer to this probe. The peer that received the probe calls this method with its own `ledger`.
     func answer(from ledger: any Ledger) -> RegistryProgress {
-        // The order matters. First check whether the sender's records have arrived, and only then read this node's own
-        // position. The answer then covers every record that this node wrote before those records arrived.
+        // The order matters. First check whether the sender's records have arrived. Only then look up the position of
+        // this node's own last registry record. That position then covers everything that this node wrote to the
+        // registry before it caught up.
         let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
             probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,

@@ -31,8 +31,7 @@ final class TopicHandler {
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = context.access.reservation(of: create.name, for: session.principal)
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
-        // If an admin creates the topic, it gets all groups that the admin belongs to. That is true even if another
-        // user will own the topic.
+        // A topic that an admin creates gets all of the admin's groups, even if another user will own the topic.
         let groups = session.principal.groups(
             forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
@@ -101,8 +100,9 @@ final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
-        // Some protocols check their clients with their own access rules (delegated rights). Such a client could create
-        // topics with any name, and use up the topic limit. So it gets only half the usual limit.
+        // Some protocols have separate access rules, and grant rights to a client themselves (delegated rights). Such a
+        // client could create topics with any name, until the cluster reaches its topic limit. So only half of that
+        // limit applies to this client.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -177,9 +177,9 @@ final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // If a change removes rights and a reachable peer does not confirm it, the client gets an error and may retry.
-        // The retry sets the same private permissions again. It must be checked in the same way, so it also counts as
-        // removing rights.
+        // A change that removes rights fails unless every reachable peer confirms it. The client may then retry. By
+        // that time, this node already has the new permissions, so the retry seems to change nothing. But the retry
+        // needs the confirmations too. So setting the same private permissions again also counts as removing rights.
         let old = definition.settings.permission
         let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
@@ -291,8 +291,8 @@ final class TopicHandler {
 
     /// Checks a request to create a topic that the configuration reserves for another user.
     ///
-    /// The client could also create this topic by publishing to it, and the request must not allow more than that. So
-    /// the client needs permission to publish, and the topic must be a stream with the configured settings.
+    /// The client may only create the topic that it would also get by publishing to that name. So the client needs
+    /// permission to publish, and the topic must be a stream with the configured settings.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {
@@ -311,7 +311,7 @@ final class TopicHandler {
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         let count = topicCount
         guard count >= limit else { return nil }
-        // This loop does not know who owns the topics that it has not heard of yet. Assume that this owner does.
+        // This loop may not have heard of the newest topics yet. To be safe, count them all as topics of `owner`.
         let unknown = count - context.topics.count
         let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0] + unknown
         let extra = reserve(beyond: context.settings.topics.limit, forUserWith: own)
@@ -319,7 +319,8 @@ final class TopicHandler {
         return tooManyTopics
     }
 
-    /// The number of topics that count towards the limits. A loop that is behind has not heard of the newest ones.
+    /// The number of topics that count towards the limits. This loop may not know the newest topics yet, so the
+    /// ledger's count is used if it is higher.
     private var topicCount: Int { max(context.topics.count, context.ledger.topicCount) }
 
     private var tooManyTopics: Refusal {

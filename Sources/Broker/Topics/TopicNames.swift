@@ -6,8 +6,8 @@ import Model
 struct TopicNames {
     static let pieceLimit = 512
 
-    /// The topics, sorted by name and split into non-empty arrays. To save memory, the arrays store each topic's
-    /// ``TopicDefinition``, not its name. A definition is only a reference, so it takes a third of the space.
+    /// The topics, sorted by name and split into non-empty arrays. The arrays store each topic's ``TopicDefinition``
+    /// instead of its name. This saves memory: a definition is just a reference, a third of the size of a name.
     private var pieces: [[TopicDefinition]] = []
 
     mutating func insert(_ topic: TopicDefinition) {
@@ -27,7 +27,7 @@ struct TopicNames {
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
 
-    /// Replaces the stored definition of a topic. Otherwise, this list would keep the old definition in memory.
+    /// Replaces the stored definition of a topic, so that this list does not keep the old definition in memory.
     mutating func replace(_ topic: TopicDefinition) {
         if let (piece, index) = location(of: topic.name) { pieces[piece][index] = topic }
     }
@@ -72,15 +72,16 @@ struct TopicNames {
         var portion = Portion()
         let parent = filter?.literalParent
         if let parent, last == nil {
-            // "a/#" also matches "a". This name is checked separately, because other names can sort between "a" and
-            // "a/b", such as "a-b".
+            // The filter "a/#" also matches the name "a". Look up "a" separately, because unrelated names such as "a-b"
+            // sort between "a" and "a/b".
             forEach(from: parent.text) { name in
                 if name == parent, filter?.matches(name) == true { portion.names.append(name) }
                 return false
             }
         }
-        // For the filter "a/#", start slightly before "a/". Starting exactly at "a/" could miss a name. Swift
-        // normalizes Unicode when it compares strings, so a name that begins with "a/" can sort before "a/" itself.
+        // For the filter "a/#", start the search just before "a/" in sort order. Swift normalizes Unicode when it
+        // compares strings, so a name that begins with "a/" can sort before "a/" itself. A search from "a/" would miss
+        // that name.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

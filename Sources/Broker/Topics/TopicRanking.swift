@@ -7,7 +7,7 @@ package struct TopicRanking: Sendable {
         case size, rate, subscribers
     }
 
-    /// A topic, and its number of bytes, messages per second or subscribers.
+    /// A topic and the value by which it is ranked: its size, its message rate or its number of subscribers.
     package struct Entry: Sendable {
         package let topic: TopicDescription
         package let value: Double

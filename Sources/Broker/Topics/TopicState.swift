@@ -22,7 +22,7 @@ package struct TopicState {
     var isNumbered = false
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
-    /// Whether this is the table of durable consumers.
+    /// Whether this topic is the table that stores the durable consumers.
     let holdsConsumers: Bool
 
     var name: TopicName { definition.name }
@@ -48,8 +48,8 @@ package struct TopicState {
     /// Whether nothing on this loop needs the topic's messages.
     var isUnread: Bool { audience == nil && !isNumbered && !holdsGroups && !holdsConsumers }
 
-    /// Tries to skip a message that nothing on this loop needs, by marking it as delivered. Returns whether it
-    /// succeeded.
+    /// Marks a message as delivered if nothing on this loop needs it. Returns false if the message must be processed
+    /// normally.
     mutating func skipIfUnread(_ message: Message, in partition: Partition, sequence: UInt64) -> Bool {
         guard isUnread, message.row == nil, message.generation == definition.generation,
             message.offset > delivered[partition]
@@ -114,8 +114,8 @@ extension TopicState {
 
     var hasSelective: Bool { audience?.value.selective.isEmpty == false }
 
-    /// The offsets of messages that this loop did not deliver, such as duplicates. The receivers in `list` still have
-    /// to be told that these offsets were skipped.
+    /// The offsets of messages that this loop skipped, such as duplicates. The subscribers in `list` have not been told
+    /// about these offsets yet.
     var silent: Cursor {
         get { audience?.value.silent ?? Cursor() }
         _modify { yield &editedAudience.silent }

@@ -44,9 +44,9 @@ final class TopicUpdater {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         subscriptionLifecycle.joinWaiting(topic, &turn)
-        // Clients can be present under a topic's name before the topic exists. Some may have left, or may not be
-        // allowed to read the new topic. The rate limit can delay the announcement that they are gone. Announce it now,
-        // so that the new topic's owner never sees their presence state.
+        // Clients can join a topic's presence before the topic exists. Some of them may have left since, or may have
+        // been removed because they may not read the new topic. Announce these departures now, regardless of the rate
+        // limit. Otherwise the new topic's owner could see the presence state of those clients.
         presence.announceDepartures(from: definition.name, &turn)
     }
 

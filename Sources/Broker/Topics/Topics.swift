@@ -16,7 +16,7 @@ package struct Topics {
     private(set) var names = TopicNames()
     /// The number of topics that each user owns.
     private(set) var countsOfOwners: [String: Int] = [:]
-    /// The topics that at least one session receives.
+    /// The topics whose messages go to at least one session.
     private var followed: Set<TopicIndex> = []
     /// The topics whose catch-up buffers may hold messages.
     private var buffered: Set<TopicIndex> = []

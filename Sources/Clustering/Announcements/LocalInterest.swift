@@ -4,7 +4,7 @@ import Model
 /// peers. Each change gives the set a new version number.
 struct LocalInterest {
     private var counts: [TopicFilter: Int] = [:]
-    /// For each filter, the first version of the set that contained it.
+    /// For each filter, the ``version`` in which it was added.
     private var since = FilterTree<UInt64>()
     /// Every node starts with no filters. This is the version of that empty set.
     static let emptyVersion: UInt64 = 1
@@ -37,8 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Finds the oldest filter that matches `topic`. Returns the first version of the set that contained this filter,
-    /// or nil if no filter matches.
+    /// Finds the oldest filter that matches `topic`, and returns the version in which that filter was added. Returns
+    /// nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

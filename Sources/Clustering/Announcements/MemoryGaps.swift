@@ -61,10 +61,10 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Finishes fetching a partition's missing messages, after `node` has sent all that it still has. Buffered records
-    /// that are now in order are passed to the ledger.
+    /// Finishes fetching a partition's missing messages. Call it when `node` has sent all the messages that it still
+    /// has. Buffered records that are now in order are passed to the ledger.
     ///
-    /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
+    /// - Returns: whether the partition had a gap. If it did, the caller can start to fetch the next partition.
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
         -> Bool
     {
@@ -97,15 +97,15 @@ package struct MemoryGaps {
         origins[node]?.startFetch(timeout: settings.fetchTimeout, in: &turn)
     }
 
-    /// Allows a new fetch from `node`. Call this when that node restarts or its connection changes, because the answer
-    /// to the current fetch will never arrive.
+    /// Stops waiting for the current fetch from `node`, so that a new fetch can start. Call this when the answer can no
+    /// longer arrive, for example because `node` has restarted.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
     /// Checks the gaps in the messages from one node:
     ///
     /// - Removes the gaps that are filled.
     /// - Abandons the gaps that have timed out, or that the node can no longer fill.
-    /// - Moves on to the next partition if the last fetch has been unanswered for too long.
+    /// - Gaps are fetched one at a time. If the current fetch takes too long, moves on to the next gap.
     ///
     /// - Parameter run: the node's current process; nil if the node is unreachable.
     /// - Returns: how many gaps were abandoned.

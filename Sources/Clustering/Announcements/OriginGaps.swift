@@ -17,7 +17,7 @@ struct OriginGaps {
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64
-        /// Records that arrived while earlier records were still missing, sorted by offset.
+        /// The records that arrived while earlier ones were still missing, sorted by offset.
         var early: [Record] = []
         /// When this node stops waiting for the missing messages; nil until it first requests them.
         var deadline: MonotonicTime?

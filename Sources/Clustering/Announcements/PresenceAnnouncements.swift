@@ -116,8 +116,7 @@ package struct PresenceAnnouncements {
     ) -> [PresenceShift] {
         var shifts: [PresenceShift] = []
         for change in changes {
-            // If an older entry for this key is still waiting to be applied, discard it. This step does not remove an
-            // entry that is already visible.
+            // Discard any older entry for this key that is still waiting to be applied.
             peers[peer]?.discardHeld(change.key)
             switch change.standing(topics) {
             case .current: shifts += apply([change], of: peer)
@@ -162,8 +161,8 @@ package struct PresenceAnnouncements {
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // A record that only repeats a topic's current settings has no `transition`. Presence entries may still be
-        // waiting for that record, so take the topic's name from the record's body.
+        // A record that only repeats a topic's current settings has no `transition`, so `name` is still nil. Take the
+        // name from the record's body, because presence entries may be waiting for this record.
         if case .topic(let change) = item.record.body { name = change.name }
         // After a purge, a deletion record may hold only a hash of the topic's name. Search the waiting entries for a
         // name with that hash.
@@ -226,7 +225,7 @@ package struct PresenceShift: Sendable {
     package let key: PresenceKey
     package let entry: PresenceEntry
     package let node: NodeID
-    /// The number of entries in the presence scope, across all nodes, after the change.
+    /// How many presence entries of this kind the topic has after the change, counting all nodes.
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package var isNewUser = false

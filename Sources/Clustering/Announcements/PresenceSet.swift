@@ -98,8 +98,8 @@ struct PeerPresence {
     /// The topic names in `held`, keyed by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries kept for one peer. Further entries are ignored. The entries in `held` are
-    /// counted separately, against the same limit.
+    /// The maximum number of presence entries kept for one peer. Further entries are ignored. The limit applies to
+    /// `set` and to `held` separately.
     static let entryLimit = 524_288
 
     /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
@@ -116,7 +116,8 @@ struct PeerPresence {
         return set.apply(change)
     }
 
-    /// Receives a part of the whole set. After the last part, returns the changes that the caller must apply.
+    /// Handles one part of a node's full list of entries. After the last part, returns the changes that the caller must
+    /// apply.
     mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool
     ) -> [PresenceChange] {
@@ -147,8 +148,8 @@ struct PeerPresence {
         guard held[name]?.removeValue(forKey: key) != nil else { return }
         heldCount -= 1
         guard held[name]?.isEmpty == true, let index = held.index(forKey: name) else { return }
-        // Hash the stored key, not `name`. Swift strings with different Unicode encodings can compare equal, but their
-        // fingerprints differ.
+        // Compute the fingerprint from the stored key, not from `name`. Swift can treat two strings as equal although
+        // their bytes differ, and such strings have different fingerprints.
         heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
     }
 

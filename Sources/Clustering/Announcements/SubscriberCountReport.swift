@@ -21,7 +21,8 @@ package struct SubscriberCountReport: Sendable {
     /// The time until the next report, in seconds: from 1 to ``maximumInterval``.
     package let interval: Int
 
-    /// Selects the counts to report. This reads all counts, so do not call it on the thread of the control plane.
+    /// Selects the subscriber counts to report. This goes through every topic in `all`, so do not call it on the thread
+    /// of the control plane.
     package init(_ all: [TopicName: UInt64]) {
         let bytes: Int = all.keys.reduce(0) { $0 + LaneItem.sizeOfCount(for: $1) }
         let fits = bytes <= Self.maximumBytes && all.count <= Self.maximumTopics
@@ -31,8 +32,8 @@ package struct SubscriberCountReport: Sendable {
 
     /// Selects the topics with the most subscribers, as many as fit into one report.
     private static func largest(of all: [TopicName: UInt64]) -> [TopicName: UInt64] {
-        // Sorting a million topics would take seconds. So collect at most twice `maximumTopics` candidates, then drop
-        // the lower half, and repeat.
+        // Sorting a million topics would take seconds. So collect twice `maximumTopics` candidates, keep the half with
+        // the most subscribers, and repeat.
         var candidates: [Entry] = []
         var cutoff: Entry?
         for entry in all {

@@ -232,7 +232,7 @@ package struct Membership: Sendable {
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Returns whether the packet should be processed further. Handles two special cases itself:
+    /// Returns whether the caller should go on processing the packet. This method also handles two special cases:
     ///
     /// - The packet reveals that two processes use the same node id.
     /// - The packet says that this process was refused or removed from the cluster.
@@ -251,8 +251,9 @@ package struct Membership: Sendable {
         default: break
         }
         if sender.node == local.id {
-            // The sender has the same node id as this node. If it is a different process, the older of the two keeps
-            // the id. If it is this process, the node has contacted itself through a seed address.
+            // The sender has the same node id as this node. There are two cases:
+            // - Another process uses this id. The older process keeps the id.
+            // - This process has contacted itself through a seed address. The packet is ignored.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -342,8 +343,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // This node may have just learned that a member has joined or come back. If so, send the member a hello now, so
-        // that a session is ready for the first ping.
+        // This node may have just learned that a member has joined or come back. If so, start the handshake with the
+        // member now, so that the session is ready for the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -455,8 +456,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // This node itself was removed, so stop. If it is leaving voluntarily, keep running so that it can tell
-                // the other members.
+                // This node itself was removed. If it is leaving voluntarily, it keeps running so that it can tell the
+                // other members. Otherwise it stops.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)

@@ -3,8 +3,8 @@ import Model
 /// The actions that the caller of ``Membership`` must perform. They are performed in order.
 package enum MembershipEffect: Equatable, Sendable {
     /// Encrypt the packet and send it to the process identified by `boot`. If there is no session with that process
-    /// yet, send a hello to the address; the packet may then be dropped. The transport may lose, duplicate or reorder
-    /// packets, but must prevent forgery.
+    /// yet, start a handshake with the address; the packet may then be dropped. The transport may lose, duplicate or
+    /// reorder packets, but must prevent forgery.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
     /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
     /// Make that call even if a session with the answering process existed before.

@@ -46,14 +46,14 @@ package struct MembershipSettings: Sendable {
     /// The interval between pings in a node id conflict. When two processes claim the same id, this node pings the
     /// older process to see whether it is still running.
     package let challengeInterval: Duration = .milliseconds(100)
-    /// When two processes claim the same node id, how many pings the older process must miss before it loses the id.
+    /// Two processes may claim the same node id. The older one loses the id after it has missed this many pings.
     package let challengePings = 6
-    /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
+    /// If no seed has answered after this time, the node warns its operators. The warning repeats every
     /// ``isolationReportInterval``.
     package let isolationLimit: Duration = .seconds(5)
     package let isolationReportInterval: Duration = .seconds(60)
-    /// The upper limit of the local health score, which rises when this node itself seems slow. At the limit, the probe
-    /// interval is `healthMaximum` + 1 times as long as normal (Lifeguard §4.1: S).
+    /// The upper limit of the local health score. A higher score is worse: it means that this node itself seems slow.
+    /// At the limit, the probe interval is `healthMaximum` + 1 times as long as normal (Lifeguard §4.1: S).
     package let healthMaximum = 8
     /// If a wakeup is late by more than this duration, the process counts as stalled. Its timers are then postponed
     /// rather than fired.

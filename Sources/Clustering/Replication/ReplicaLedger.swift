@@ -48,7 +48,7 @@ package protocol ReplicaLedger: AnyObject {
 }
 
 extension ReplicaLedger {
-    /// This default is for types that have no limit on undelivered records.
+    /// By default, there is no limit on undelivered records, so there is always room.
     package var hasRoom: Bool { true }
 
     /// Looks up the topic in `registry`. This default is for types that do not share their registry with other threads.

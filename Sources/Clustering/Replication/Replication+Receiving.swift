@@ -34,10 +34,10 @@ extension Replication {
     /// Processes the items of a frame in order.
     ///
     /// - Returns: what this node must sync before it can acknowledge the frame as durable.
-    ///   - `sequence`: the last local sequence number after the frame's records were added; 0 if the frame has no
+    ///   - `sequence`: the log's last local sequence number after adding the frame's records; 0 if there are no
     ///     records.
-    ///   - `early`: for each slot (a group of topics), the position of the last refused record. This node refuses a
-    ///     record if earlier records are missing. The peer must then send it again.
+    ///   - `early`: describes the records that this node refused because earlier ones were missing. The peer must
+    ///     resend them. For each slot (a group of topics), the value is the position of the last refused record.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -71,12 +71,12 @@ extension Replication {
 
     /// Does the bookkeeping for records that a peer has sent.
     ///
-    /// - If this node accepted a record, the request for that record has made progress.
-    /// - This node refuses a record if earlier records are missing. If the peer wrote the refused record, this node
-    ///   asks the peer to send its records again, starting after the last one that this node has synced.
+    /// - If this node had requested a record and accepted it, the method notes that the request is making progress.
+    /// - This node refuses a record if earlier records are missing. If the peer itself wrote the refused record, this
+    ///   node asks the peer to resend its records. The peer starts after the last one that this node has synced.
     ///
-    /// - Returns: the position of the last refused record in each slot (a group of topics). Covers only records that
-    ///   the peer has written since it last started.
+    /// - Returns: the position of the last refused record in each slot (a group of topics). Only records that the peer
+    ///   has written since its last start are considered.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -189,8 +189,8 @@ extension Replication {
 
     // MARK: Memory topics
 
-    /// Asks a peer for the messages of its partition that have not arrived here. The partition is known to have
-    /// messages up to `offset`.
+    /// Asks a peer for the messages of `memoryPartition` that have not arrived here. `offset` is the last offset that
+    /// is known to exist.
     private mutating func noteGap(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
         in turn: inout ReplicationTurn
@@ -199,13 +199,14 @@ extension Replication {
         fetchNext(from: lanes[index].peer, in: &turn)
     }
 
-    /// Processes the latest topic offsets that a peer sends when it confirms this node's subscription filters.
+    /// When a peer confirms this node's subscription filters, it also sends the latest offset in each topic. This
+    /// method processes those offsets.
     ///
-    /// If this node lacks messages up to such an offset, there are two cases:
+    /// If an offset shows that this node is missing messages, there are two cases:
     ///
-    /// - The peer was already forwarding the topic. The messages were lost, and this node requests them.
-    /// - The peer has just started to forward the topic. The messages predate this node's subscription and are not
-    ///   needed.
+    /// - The peer was already forwarding the topic. The messages were lost, so this node requests them.
+    /// - The peer has just started to forward the topic. The messages are older than this node's subscription, and are
+    ///   not needed.
     private mutating func applyHighWatermarks(
         _ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn
     ) {

@@ -2,9 +2,9 @@ import Model
 
 // Requests missing records that no peer is going to push to this node.
 extension Replication {
-    /// A hash that lets peers find out whether one of them is missing records. It covers the journals of processes that
-    /// have exited or are unreachable, and shows how far this node has synced each journal. If two peers have different
-    /// hashes, they exchange their positions in these journals.
+    /// A hash that lets peers find out whether one of them is missing records. It is computed from this node's synced
+    /// position in some of the journals: those of processes that have exited or are unreachable. If two peers have
+    /// different hashes, they exchange these positions.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
@@ -85,7 +85,7 @@ extension Replication {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that later writes build on each row's newest version.
-        // Rows keep their positions, because the sequencer merges a row even if it is a duplicate.
+        // There is no need to set their positions to 0: the sequencer merges a row even if it is a duplicate.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }

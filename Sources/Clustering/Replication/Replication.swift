@@ -149,8 +149,8 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Updates the set of filters that the event loops subscribe to. Each change is later confirmed with
-    /// `interestConfirmed` to the loop that made it.
+    /// Updates the set of filters that the event loops subscribe to. For each change, the loop that made it later
+    /// receives `interestConfirmed`.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -199,10 +199,10 @@ package struct Replication {
         }
     }
 
-    /// Whether this node is still waiting for a replication connection to a living peer to open. The wait ends when the
-    /// connection opens or is reported as down.
+    /// Whether a replication connection to a living peer is still being opened. A connection that is reported as down
+    /// does not count.
     ///
-    /// Until then, no announcement counts as confirmed, because that peer cannot have received it.
+    /// While this is true, no announcement counts as confirmed, because that peer cannot have received it.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -248,8 +248,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Checks whether each peer is responding, and whether it can store records. If a peer has fallen silent, returns
-    /// its messages to the event loops that sent them. The loops can then give the work to other nodes.
+    /// Checks whether each peer is responding, and whether it can store records. If a peer has stopped responding, the
+    /// event loops get back the messages that they sent to it. The loops can then give the work to other nodes.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             if lanes[index].isWritable != isWritable(lanes[index].peer) {
@@ -279,8 +279,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the epoch (id) of the last process that has exited. A process counts only if this node has synced
-    /// some of its records to disk.
+    /// For each node, the most recent epoch that has ended. An epoch lasts from a node's start to its next stop. An
+    /// epoch counts only if this node has synced some of the epoch's records to disk.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -323,15 +323,15 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When to call ``advance(in:)`` next. The call is needed even if other methods are called in the meantime.
+    /// The time at which ``advance(in:)`` must be called next. Calling other methods in the meantime is no substitute.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
 
-    /// The next time at which a lane must send a delayed acknowledgement, or continue to search for topics that match
-    /// its peer's wildcards.
+    /// The next time at which a lane has one of two tasks to do: sending a delayed acknowledgement, or searching for
+    /// more topics that match its peer's wildcards.
     private var nextShortTask: MonotonicTime {
         lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
     }
@@ -359,8 +359,8 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// For each writer, how far the peer has synced that writer's records. The value comes from the peer's latest
-    /// report, and is nil until the connection to the peer has started.
+    /// For each writer, how far the peer has synced that writer's records, according to the peer's latest report.
+    /// Returns nil until the connection to the peer has started.
     func reportedVector(of peer: NodeID) -> VersionVector? {
         index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
     }
@@ -411,10 +411,11 @@ package struct LaneStatus: Equatable, Sendable {
     package let isConnected: Bool
     /// The version of the wire format that both nodes use.
     package let version: UInt8
-    /// Whether the peer and this node recently reported the same hash of their synced positions. If so, neither needs
-    /// to request records from the other.
+    /// Whether the peer and this node had synced the same records at a recent comparison. If so, neither needs to
+    /// request records from the other.
     package let holdsTheSame: Bool
-    /// How far the peer lags behind in syncing this node's records, measured in local sequence numbers.
+    /// How far behind the peer is in syncing this node's records to its disk. The value is a difference between two
+    /// local sequence numbers.
     package let lag: UInt64
     package let unreceivedBytes: Int
 }

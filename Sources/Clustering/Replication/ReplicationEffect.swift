@@ -14,7 +14,8 @@ package enum ReplicationEffect: Sendable {
     case resolve(AbsentRange, RepairOutcome)
     /// This node's records up to this local sequence number are now on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
-    /// Tell the event loop `loop` that every reachable member has confirmed its announcement `id`.
+    /// Tell the event loop `loop` that every reachable member has confirmed the announcement `id`, which that loop
+    /// made.
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])

@@ -7,8 +7,8 @@ package struct ReplicationSettings: Sendable {
     package var replicas = 3
     /// The versions of the wire format that this node supports.
     package var versions = WireVersions.spoken
-    /// The minimum cluster size to assume, even if the replicated metadata lists fewer members. The value is 2 if this
-    /// node is configured to join other nodes.
+    /// The minimum cluster size to assume, even if the replicated metadata lists fewer members. `Engine` raises it to 2
+    /// if this node is configured to join other nodes.
     package var minimumMembers = 1
     /// The maximum size of a frame between two nodes, in bytes. Default: 2 MiB, minus some room for encryption.
     package var frameLimit = 2 * 1_024 * 1_024 - 64
@@ -45,10 +45,10 @@ package struct ReplicationSettings: Sendable {
     /// This node logs a warning if it has exchanged no frames with a living member for this long.
     package let outageInterval: Duration = .seconds(5)
     /// The minimum time between two reports to the same peer. A report says which records this node has synced to disk.
-    /// Nodes compare hashes of this information, and send a report when the hashes differ.
+    /// A node normally sends only a hash of this information. It sends the full report if the peer's hash is different.
     package let vectorInterval: Duration = .seconds(1)
-    /// When all members have reported the same digest for this long, this node assumes that it has every record from
-    /// past node processes. A digest is a hash of the positions that a member has synced.
+    /// When all members have reported the same digest for this long, this node assumes that it has every record written
+    /// by node processes that have ended. A digest is a hash of the positions that a member has synced.
     package var agreementInterval: Duration = .seconds(5)
     /// How long this node waits for records that it has requested from a peer. If none arrive in this time, it asks
     /// another peer.
@@ -78,19 +78,19 @@ package struct ReplicationSettings: Sendable {
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package let fetchTimeout: Duration = .seconds(10)
-    /// The maximum number of memory-topic partitions in which this node waits for missing messages from one peer. If
-    /// messages are missing in further partitions, the node reports them as lost.
+    /// Limits how many partitions of memory topics can wait for missing messages from one peer. Once the limit is
+    /// reached, missing messages in other partitions are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
-    /// topics that one step of the scan checks. One step runs per ``interestScanInterval``.
+    /// How many topics are checked in one step of a scan. This node scans its memory topics for matches when a peer
+    /// subscribes to new wildcards. One step runs per ``interestScanInterval``.
     package var interestScanTopics = 512
     /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)
-    /// How many bytes of messages may wait to be sent to one peer. This covers the messages that event loops send to
-    /// each other. If the queue is full, further messages are returned to their senders.
+    /// The size in bytes of the queue for messages from this node's event loops to the event loops of one peer. If the
+    /// queue is full, further messages are returned to their senders.
     package var peerMessageBytes = 16 * 1_024 * 1_024
-    /// Extra queue space in bytes, on top of ``peerMessageBytes``. Only messages that enforce permissions may use it.
-    /// So they can still be sent when clients have filled the queue with requests.
+    /// Extra queue space in bytes, on top of ``peerMessageBytes``. It is reserved for messages that revoke rights or
+    /// confirm a revocation. These messages can then be sent even if clients have filled the queue with requests.
     package var reservedPeerMessageBytes = 4 * 1_024 * 1_024
     /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
     /// fetched again later.

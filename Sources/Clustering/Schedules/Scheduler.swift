@@ -72,7 +72,8 @@ package struct Scheduler {
         return firings
     }
 
-    /// Call this when you have carried out all of a schedule's firings that ``advance(to:schedules:living:)`` returned.
+    /// Call this method when you have carried out every ``Firing`` that ``advance(to:schedules:living:)`` returned for
+    /// a schedule.
     package mutating func finished(_ id: String) { running.remove(id) }
 
     /// Sorts members by their weight for a schedule, highest first (rendezvous hashing). The weight is the 64-bit
@@ -94,8 +95,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether the node tries the action again after a temporary error, or when the previous run has not finished yet.
-    /// If false, the node skips the run in both cases.
+    /// Whether the node tries again later if the action cannot run now. There are two such cases: a temporary error has
+    /// occurred, or the previous run has not finished yet. If false, the node skips the run.
     package var isRetried: Bool {
         switch self {
         case .publish: true

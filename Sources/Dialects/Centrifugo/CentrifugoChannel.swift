@@ -107,9 +107,9 @@ struct CentrifugoChannel {
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // `.standard` lets everybody read the topic. Do not use it if a client chose a name that looks like an ordinary
-        // topic. Another application may plan to use that name privately. The client could create the topic first, and
-        // then read that application's messages.
+        // `.standard` lets everybody read the topic, so do not use it if a client chose an ordinary topic name. Another
+        // application may be about to create a private topic with that name. A client that created the topic first
+        // could then read that application's messages.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

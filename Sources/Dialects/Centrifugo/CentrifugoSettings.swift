@@ -10,8 +10,8 @@ package struct CentrifugoSettings: Sendable {
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
-    /// The topic prefixes of Pusher apps. A namespace's `allow_…` options do not apply to these topics, so they cannot
-    /// give Centrifugo clients access to them.
+    /// The topic prefixes of Pusher apps. A namespace's `allow_…` options never give Centrifugo clients access to these
+    /// topics.
     package var reservedPrefixes: [String] = []
     /// The prefix of personal channels; nil disables them. Each user is subscribed to the channel whose name is this
     /// prefix followed by the user's name.

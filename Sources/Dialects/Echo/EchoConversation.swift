@@ -2,9 +2,9 @@ import Broker
 
 /// A test endpoint that echoes every message. Conformance suites use it.
 ///
-/// Each message goes through the broker, so that the tests cover the normal request path. The handler sends the broker
-/// a `ping` request, and uses the message as the request's id. The reply has the same id, which the handler sends back
-/// to the client. Echoes keep their order and their type (text or binary).
+/// Each message goes through the broker, so that the tests cover the normal request path. The endpoint sends the broker
+/// a `ping` request, with the whole message as the request's id. The broker's reply repeats that id, and the endpoint
+/// sends it back to the client. Echoes keep their order and their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
     package static let name = "Echo"
 

@@ -49,9 +49,9 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// Accepts every message type of the subprotocol, even before authentication. This class does its own check
-    /// instead, because the subprotocol requires special close codes for messages that come too early. The check runs
-    /// before any GraphQL is parsed.
+    /// This gate lets every message type of the subprotocol through, even before authentication. The subprotocol
+    /// requires special close codes for messages that come too early, so the conversation rejects those messages
+    /// itself. It does so before it parses any GraphQL.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 

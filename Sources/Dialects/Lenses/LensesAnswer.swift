@@ -155,8 +155,8 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// How many bytes of messages may be flattened into one result row: 2 MiB. Messages beyond the limit stay nested
-    /// objects, because flattening them would block the event loop for too long.
+    /// How many bytes of messages may be flattened into one result row: 2 MiB. Flattening more would block the event
+    /// loop for too long. A message that does not fit is written as a nested object.
     private static let flattenedByteLimit = 2 << 20
 
     /// Returns `name`, or a numbered name such as `name_1` if `name` is already in use.

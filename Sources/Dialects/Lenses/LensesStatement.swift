@@ -35,7 +35,7 @@ enum LensesStatement: Equatable {
         }
     }
 
-    /// How many of the newest messages `DESCRIBE TABLE` reads to find a topic's fields.
+    /// To find a topic's fields, `DESCRIBE TABLE` reads this many of the newest messages.
     static let described = 1_000
 
     /// Returns the SQL query that implements `DESCRIBE TABLE`. The query lists a topic's fields and their types.

@@ -150,8 +150,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // A request can create only one topic. If it names several, join the names with commas. A topic name cannot
-        // contain a comma, so the request is then refused.
+        // A request can create only one topic, so a request with several names must fail. Joining the names with commas
+        // achieves this, because a comma is not allowed in a topic name.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -6,15 +6,15 @@ import Model
 ///
 /// The protocol's reference page describes the messages. It omits these details:
 /// - Methods such as `get-topic`, `destroy-topic` and `publish` accept up to 100 topics and send one response for each.
-///   `create-topic` accepts one.
+///   `create-topic` accepts only one topic.
 /// - If the node ends a subscription (the topic is deleted, or the client may no longer read it), it sends
 ///   `{"type":"unsubscribed","topic","error","code"}`.
 /// - Errors that belong to no request, such as an exceeded rate limit, are `{"type":"error","error","code"}`.
 /// - If the client must still authenticate, the node's first message has `authenticateWithinMs`. The client must send
 ///   `auth` first, and wait for the response before it sends other requests.
-/// - The response to a message that is not a valid request has the method `""`.
-/// - Every request in a batch is answered, so `ack: none` is treated as `ack: accepted`. A request for several topics
-///   adds one response for each topic.
+/// - If a message is not a valid request, `method` is `""` in the response.
+/// - In a batch, every request gets a response, so `ack: none` is treated as `ack: accepted`. If a request names
+///   several topics, the batch's reply contains one response for each topic.
 /// - An anonymous user's name is `""`.
 package final class LiveConversation: TranslatingDialect {
     package static let name = "Live"

@@ -34,7 +34,7 @@ struct LiveMessage {
         let fields = try LiveFields(view, "id", "method", "attributes")
         id = try Self.id(fields[0])
         method = fields[1]?.string ?? ""
-        // No method has such a long name, but the response repeats it.
+        // Shorten an overlong method name, because the error response repeats the name. No valid name is this long.
         if method.utf8.count > 64 { method = method.excerpt() }
         guard let name = fields[1] else { throw .invalidMessage("\"method\" is missing; \(Self.methodsKnown)") }
         guard name.kind == .string else {
@@ -48,9 +48,9 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns the reference that matches the broker's reply to this request.
+    /// Returns a reference to this request. The broker's reply will carry the same reference.
     ///
-    /// A publish or a consumer's acknowledgement without an `id` gets a reply only if it is refused.
+    /// If a publish or a consumer's acknowledgement has no `id`, the broker replies only to refuse it.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

@@ -37,8 +37,8 @@ package final class MQTTConversation: Dialect {
     private var isYielding = false
 
     private enum Stage {
-        /// The node waits for CONNECT even if it has already decided to refuse the connection, because the refusal's
-        /// format depends on the client's MQTT version.
+        /// Waiting for CONNECT. The node waits even if it has already decided to refuse the connection. It needs the
+        /// client's MQTT version from CONNECT to send the refusal in the right format.
         case awaitingConnect(refusal: Refusal?)
         case connecting(MQTTHandshake)
         case connected
@@ -55,8 +55,8 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
-    /// The gate is open, because MQTT checks authentication itself: the decoder requires CONNECT as the first packet,
-    /// and the conversation refuses all text messages.
+    /// Lets all messages pass, because the MQTT code checks authentication itself. The decoder requires CONNECT as the
+    /// first packet, and the conversation refuses all text messages.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -141,8 +141,8 @@ package final class MQTTConversation: Dialect {
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // Limit the work: drop packets beyond `packetsPerTurn` and filters beyond `filtersAtClose`. MQTT allows
-            // this, because the node has not acknowledged them.
+            // To limit the work, handle at most `packetsPerTurn` packets and `filtersAtClose` filters. MQTT allows the
+            // node to drop the rest, because it has not acknowledged them.
             var filterCount = 0
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }

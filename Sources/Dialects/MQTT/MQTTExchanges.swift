@@ -6,8 +6,8 @@ import Model
 /// later resends the message, even to another node, that node finds it in the list and reuses the original message id.
 /// The broker then discards the resent message as a duplicate.
 struct MQTTExchanges {
-    /// The maximum number of exchanges in a persistent session. The limit makes sure that the list of exchanges fits
-    /// into the session's stored state.
+    /// The maximum number of exchanges (unfinished QoS 2 publishes) in a persistent session. The limit makes sure that
+    /// the list of exchanges fits into the session's stored state.
     static let storedLimit = 4_096
     private static let formatVersion: UInt8 = 1
 

@@ -8,8 +8,8 @@ enum MQTTHeader {
     static let qos = ":mqtt-qos"
     /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
     static let properties = ":mqtt-properties"
-    /// The prefix added to a user property whose name starts with `:`. Without it, the property would be mistaken for a
-    /// reserved header.
+    /// The prefix for the name of a user property that starts with `:`. Without the prefix, such a property would be
+    /// mistaken for a reserved header.
     static let userPrefix = ":mqtt-user"
     /// The original MQTT topic name. A message has this header only if the name was too long and had to be shortened.
     static let name = ":name"

@@ -4,12 +4,12 @@ import Model
 
 /// Publishes a client's messages, and acknowledges them in their order of arrival (§4.6).
 struct MQTTPublisher {
-    /// The Receive Maximum that the node announces.
+    /// The Receive Maximum that the node announces: how many messages a client may publish before it must wait for an
+    /// acknowledgement.
     ///
-    /// Many clients ignore this limit, so the node does not disconnect a client that has too many unanswered packets.
-    /// It pauses reading instead.
+    /// Many clients ignore this limit. The node does not disconnect such a client, but pauses reading from it.
     ///
-    /// QoS 2 messages that wait for PUBREL are the exception: a client that has too many of them is disconnected.
+    /// There is one exception: the node disconnects a client if too many of its QoS 2 messages are waiting for PUBREL.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
@@ -89,8 +89,8 @@ struct MQTTPublisher {
         performOrHold(.publish(command, number: number), until: messageID == nil ? 0 : requireSave(), &turn)
     }
 
-    /// Handles PUBREL. The node first saves the QoS 2 state without this packet id, and only then sends PUBCOMP. The
-    /// order matters, because the client may reuse the id as soon as it gets PUBCOMP.
+    /// Handles PUBREL. The node removes the packet id from its QoS 2 state and saves that state. Only then does it send
+    /// PUBCOMP. The order matters, because the client may reuse the id as soon as it gets PUBCOMP.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         exchanges.release(id)
         performOrHold(.complete(id: id), until: requireSave(), &turn)

@@ -5,8 +5,8 @@ import Model
 /// Sends the retained messages for new subscriptions, one page at a time. The next page is read only after the previous
 /// page has been sent, so the node needs little memory for a slow client.
 struct MQTTRetainedReader {
-    /// The maximum number of subscriptions that wait for their retained messages. A client that exceeds it is
-    /// disconnected.
+    /// The maximum number of subscriptions that can wait for their retained messages. A client that exceeds this limit
+    /// is disconnected.
     private static let waitingLimit = 10_000
 
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()

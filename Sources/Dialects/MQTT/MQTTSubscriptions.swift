@@ -42,7 +42,7 @@ struct MQTTSubscriptions {
     /// right after a SUBSCRIBE waits until the subscription is active, so the client receives its own message.
     var isChanging: Bool { change != nil }
 
-    /// Whether the client subscribes to this topic by its exact name, through the broker's fan-out.
+    /// Whether the client has a subscription that names exactly this topic and uses the broker's fan-out.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
@@ -129,8 +129,9 @@ struct MQTTSubscriptions {
         _ = acknowledgeIfAnswered(&turn)
     }
 
-    /// Ends a fan-out subscription that has just been replaced by a consumer subscription to the same filter. The new
-    /// subscription is already active, so no message is lost [MQTT-3.8.4-4].
+    /// Call this when the client's consumer has subscribed to a filter. If the client was receiving the same filter
+    /// through the broker's fan-out, ends that older subscription. The new one is already active, so no message is lost
+    /// [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil

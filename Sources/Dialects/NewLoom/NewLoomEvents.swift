@@ -95,7 +95,8 @@ enum NewLoomEvents {
     }
 
     /// Returns the id of a chat or stream as JSON: the number `7` for the topic `chat/7`, or the string `"a"` for
-    /// `chat/a`. If the id in the payload is the string `"7"`, the result is a string too.
+    /// `chat/a`. There is one exception: if the payload gives the id of `chat/7` as the string `"7"`, the result is
+    /// that string.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }

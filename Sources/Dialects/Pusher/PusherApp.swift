@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topic name prefixes that are reserved for the app's channels. Empty prefixes are left out: channels
-        /// without a prefix share their topics with non-Pusher clients.
+        /// The topic name prefixes that are reserved for the app's channels. An empty prefix reserves nothing, so
+        /// non-Pusher clients can also use the topics of channels that have no prefix.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }

@@ -11,7 +11,7 @@ package struct PusherCacheSearch: Sendable {
     /// The search ignores messages after this cursor. If it is nil, the search starts at the newest message.
     private let end: Cursor?
     private var before: Stamp?
-    /// How many messages to request in each remaining read of the history. If all the reads find only client events,
+    /// The sizes of the history pages that are still to be read, in messages. If all pages contain only client events,
     /// the search gives up and reports a cache miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
@@ -30,8 +30,8 @@ package struct PusherCacheSearch: Sendable {
         return .history(history)
     }
 
-    /// Examines the reply to ``nextRead``. If the broker refused the read, usually because the topic does not exist
-    /// yet, the search ends.
+    /// Examines the reply to ``nextRead``. The search ends if the broker refused the read. This usually means that the
+    /// topic does not exist yet.
     package mutating func examine(_ reply: Reply, at now: WallTime) {
         guard case .history(_, let page) = reply, let oldest = page.messages.first?.record else { return pages = [] }
         if let newest = page.messages.last(where: { isCached($0.record) })?.record {

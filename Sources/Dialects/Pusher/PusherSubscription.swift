@@ -22,7 +22,7 @@ struct PusherSubscription {
     /// belong to an earlier subscription to the same channel.
     let number: UInt32
     private let app: PusherApp
-    /// Whether the connection is subscribed already and only needs another confirmation.
+    /// Whether the client is already subscribed to this channel, and has asked to subscribe again.
     private let isRepeated: Bool
     /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
@@ -71,7 +71,8 @@ struct PusherSubscription {
         return .subscribe(subscribe)
     }
 
-    /// Continues with the reply to the last command. Returns nil if no reply was expected.
+    /// Handles the reply to the last command, and continues to set up the subscription. Returns nil if no reply was
+    /// expected.
     mutating func advance(with reply: Reply, at now: WallTime) throws(PusherError) -> Progress? {
         guard let setup else { return nil }
         switch (setup.stage, reply) {

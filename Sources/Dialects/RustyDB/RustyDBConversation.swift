@@ -229,7 +229,8 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             branch = try subscriptions.register(nil, [])
         } catch {
-            // Registering the first subscription cannot fail. If it ever does, send the client an error.
+            // This should never happen, because the client has no other subscriptions yet. If it does, send the client
+            // an error.
             return [.request(Request(reference: RequestReference(id: nil, method: ""), command: .refuse(error)))]
         }
         let reference = RequestReference(id: nil, method: "subscribe", batch: branch.rawValue)

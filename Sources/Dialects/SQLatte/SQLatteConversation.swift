@@ -27,7 +27,7 @@ package final class SQLatteConversation: Dialect {
     private var subscriptions = SQLatteSubscriptions()
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
-    /// Queries that wait while the token in the first query is being verified.
+    /// The queries that are waiting for authentication. The first of them contains the token that is being verified.
     private var waitingQueries: [SQLatteMessage] = []
 
     /// How often a running query reports its progress, even if it finds no rows.
@@ -131,8 +131,8 @@ package final class SQLatteConversation: Dialect {
                 guard inner.type != "batch" else {
                     throw .invalidMessage("a batch cannot contain another batch")
                 }
-                // Limit the total size of the questions. Each one is parsed right away to see whether it is SQL, and
-                // parsing is slow.
+                // A `query` message has its text in the field `question`. Limit the total size of these texts in a
+                // batch. The node parses each text right away to see whether it is SQL, and parsing is slow.
                 if inner.type == "query", let question = inner.data["question"]?.stringBytes {
                     questionBytes += question.count
                     guard questionBytes <= SQLStatement.limit else {

@@ -50,9 +50,10 @@ enum EventStreamText {
     private static let prefix = Array("data: ".utf8)
 }
 
-/// Parses the start position of a stream.
+/// Parses the position at which a client wants its event stream to start.
 enum EventStreamStart {
-    /// - Returns: `nil` for a stream that starts with new messages.
+    /// Returns where the stream starts, or `nil` if the client wants only new messages. The `Last-Event-ID` header
+    /// takes precedence over the query parameter `since`.
     static func since(lastEventID: String?, query: String?) throws(Refusal) -> Command.Since? {
         if let lastEventID, !lastEventID.isEmpty { return try position(lastEventID, "Last-Event-ID") }
         guard let text = query, !text.isEmpty else { return nil }

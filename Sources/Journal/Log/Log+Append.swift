@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // Before this record, its writer had written `record.seen` system records (topic and membership changes). This
-        // node accepted the record only after all of those had arrived. So mark those system records as received, even
-        // if some have since been damaged on disk.
+        // Before the writer wrote `record`, it wrote `record.seen` system records (topic and membership changes). This
+        // node accepted `record` only after all those system records had arrived. So mark them as received, even if
+        // some have since been damaged on disk.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {

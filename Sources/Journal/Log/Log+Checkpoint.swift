@@ -13,7 +13,7 @@ extension Log {
 
     /// Builds a checkpoint of the current state.
     ///
-    /// - Parameter durable: the log must be synced up to this location before the checkpoint is written.
+    /// - Parameter durable: a location in the log. Do not write the checkpoint until the log is synced up to there.
     func checkpoint(durable: LogLocation) -> Checkpoint {
         var checkpoint = Checkpoint()
         checkpoint.registry = registry
@@ -23,8 +23,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. They have a ring buffer, but so can a disk topic, if another node created a memory
-            // topic with the same name. So if there is a ring buffer, ask the registry which kind of topic this is.
+            // Skip memory topics. A ring buffer usually indicates a memory topic. But a disk topic can have one too, if
+            // another node created a memory topic with the same name. So ask the registry to be sure.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue
             }

@@ -6,9 +6,9 @@ extension Log {
     /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
     /// segment. It skips damaged parts, and truncates an unfinished write at the end.
     ///
-    /// - Parameter now: the current time. It limits ``Recovered/recent`` to the messages that are new enough to matter
-    ///   for detecting duplicates. Their age is measured from the newest message that is not dated after `now`. Pass
-    ///   nil to keep messages of any age.
+    /// - Parameter now: the current time, used to remove old messages from ``Recovered/recent``. A message is removed
+    ///   if it is more than one duplicate window older than the newest message. A message dated after `now` does not
+    ///   count as the newest. Pass nil to keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -119,8 +119,8 @@ struct Recovery {
         }
     }
 
-    /// Finds the last record that is known to be synced. Each batch header stores the number of the last record that
-    /// was synced at the time. This number never decreases, so it is enough to read the newest segment that contains a
+    /// Finds the last record that is known to be synced. Each batch header says how far the log was synced when that
+    /// batch was written. This position never decreases, so it is enough to read the newest segment that contains a
     /// batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {

@@ -5,7 +5,7 @@ private struct ScanProgress {
     var chunk: JournalChunk
     /// The journal position that the scan has reached in each slot. A slot is a hash bucket of topics.
     var positions: [UInt64]
-    /// The segment in which the scan found new damage. The scan's result ends before the damage.
+    /// The segment in which the scan found new damage. The scan returns only the records before the damage.
     var suspect: UInt32?
 }
 

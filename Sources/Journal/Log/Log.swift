@@ -18,8 +18,8 @@ package struct Log: Sendable {
     var ringUsage: RingUsage
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
-    /// The position of the last appended record in each journal. Each node process writes one journal (a numbered
-    /// sequence of records) per group of topics.
+    /// The position of the last appended record in each journal. A journal is a numbered sequence of records. Each node
+    /// process writes one journal for each group of topics.
     package internal(set) var vector = VersionVector()
     var epochs = Epochs()
     /// The local sequence number of the last appended record.

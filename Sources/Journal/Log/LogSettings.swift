@@ -22,9 +22,9 @@ package struct LogSettings: Sendable {
     /// A closed segment is rewritten when at least this fraction of its bytes belongs to records that the log no longer
     /// needs. Default 0.75.
     package var rewriteShare = 0.75
-    /// After a node's process has exited, the log still remembers the last offsets that the process wrote. This is how
-    /// long it remembers them, counted from the process's last record. Default 90 days. The log never forgets the
-    /// offsets while it still has a message from that process.
+    /// How long the log remembers the last offsets of a node process that has exited; default 90 days. The time starts
+    /// at that process's last record. The offsets are never forgotten while the log still has a message from that
+    /// process.
     package var epochMemory: Duration = .seconds(90 * 86_400)
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
     /// no reserve.

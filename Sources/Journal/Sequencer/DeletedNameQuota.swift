@@ -10,15 +10,16 @@ struct DeletedNameQuota: Sendable {
     /// How many bytes of memory the registry needs to remember one deleted topic. If the topic was purged, the registry
     /// keeps only a hash of the name, which needs less.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// Determines how fast a user may delete topics. At the highest allowed rate, one user needs this many days to fill
-    /// `limit` bytes with purged names.
+    /// Determines how fast a user may delete topics. If one user deletes topics at the highest allowed rate, the hashes
+    /// of their names take up `limit` bytes after this many days.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
     /// Each time a topic is deleted, this much time is added to its owner's debt (see ``DeletedNameQuota``).
     private let cost: Duration
-    /// For each owner, the time at which the owner's debt will have shrunk to zero. A restart clears all debts.
+    /// For each owner, the time at which the debt will reach zero (``DeletedNameQuota`` explains debts). A restart
+    /// clears all debts.
     private var debtEnds: [String: WallTime] = [:]
     /// When `debtEnds` grows to this many entries, the expired ones are removed.
     private var pruningCount = 0
@@ -40,7 +41,8 @@ struct DeletedNameQuota: Sendable {
         pruningCount = 2 * debtEnds.count + 1_024
     }
 
-    /// Whether the owner may create a topic with this name. A name that was used before needs no new memory.
+    /// Whether the owner may create a topic with this name. A name that was deleted before is always allowed, because
+    /// the registry already stores it.
     func allows(_ name: TopicName, for owner: String, in registry: Registry, at now: WallTime) -> Bool {
         guard let end = debtEnds[owner], end >= now + Self.day else { return true }
         return !isFull(registry) || registry.ended(name) > 0

@@ -11,14 +11,16 @@ package struct LoopMailboxes: Sendable {
     static let overhead = 512
 
     /// 128 KiB. If more bytes than this are queued for an event loop, the loop is woken, even if its wakeups are
-    /// suspended. At most 256 records fit into this size, so the loop can deliver them without a pause.
+    /// suspended. This size holds at most 256 records, which is few enough for the loop to deliver in one go.
     static let suspendedLimit = 128 << 10
 
-    /// A mailbox with fewer topic changes than this never counts as having a backlog of topic changes.
+    /// A mailbox must hold at least this many topic changes before they can count as a backlog.
     private static let topicChangeAllowance = 4
-    /// Each topic change in a mailbox may have to update every wildcard subscription of the loop. If that makes more
-    /// than this many updates in total, the mailbox has a backlog. 8,192 updates take about 20 ms. The limit is low
-    /// because a loop may empty its mailbox several times before it answers a request.
+    /// A mailbox has a backlog if its topic changes could cause more than this many subscription updates. In the worst
+    /// case, each topic change updates every wildcard subscription of the loop.
+    ///
+    /// 8,192 updates take about 20 ms. The limit is low because a loop may empty its mailbox several times before it
+    /// answers a request.
     private static let subscriptionUpdateLimit = 8_192
 
     private var boxes: [Box]

@@ -9,7 +9,7 @@ struct RowHeads: Sendable {
     private(set) var count: Int
     /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
     private let limit: Int
-    /// For each publisher, how many rows it has added after `limit` was reached. A restart resets the counts, because
+    /// How many rows each publisher has added since this index reached `limit`. A restart resets the counts, because
     /// the index on disk does not record who published a row.
     private var reserveUse: [String: Int] = [:]
     /// See ``Sequencer/isShortOfMemory``.
@@ -42,9 +42,9 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // This is a retry, so give it the same readers as the original write. Another node may receive the retry
-            // first, and must not show the old value to users who got access only later. If the row has been
-            // overwritten since, the original readers are unknown, so allow no readers.
+            // This is a retry, so only the users who could read the original write may read it. A node may receive the
+            // retry before the original, and must not show the old value to users who got access later. If the row has
+            // been overwritten, the original readers are unknown, so allow no readers.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
@@ -74,8 +74,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // Making a public row private adds a list of readers, so the row may now count as one row more. Allow this even
-        // if the row limit is reached.
+        // Always allow a public row to become private, even at the row limit. The new list of readers takes memory, so
+        // it can increase the row's weight by 1.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
@@ -99,7 +99,10 @@ struct RowHeads: Sendable {
         reserveUse[publisher] = used > 0 ? used : nil
     }
 
-    /// Adds a version of a row. Returns whether the added version is the newest, and who could read the previous one.
+    /// Adds a version of a row.
+    ///
+    /// - Returns: `isNewest` says whether the added version is the newest. `replaced` says who was allowed to read the
+    ///   previous version.
     mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {

@@ -22,8 +22,8 @@ package struct Sequencer: Sendable {
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
     private var deletedNames: DeletedNameQuota?
-    /// For each topic, the stamp of the last change that `restateSettings` copied. This prevents copying a change
-    /// twice.
+    /// For each topic, the stamp of the last settings change that `restateSettings` has copied from another node. This
+    /// prevents copying a change twice.
     private var restated: [TopicName: Stamp] = [:]
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
@@ -131,8 +131,8 @@ package struct Sequencer: Sendable {
             return .failure(.topicChanged)
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
-        // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form with a different
-        // hash, which would put the message into a different journal.
+        // Use the registry's spelling of the topic name. The publisher may have used an equivalent Unicode spelling.
+        // That spelling has a different hash, and could put the message into the wrong `Slot`.
         let message = Message(
             topic: topic.name, generation: topic.generation, offset: offset, event: event, key: draft.key,
             publisher: draft.publisher, source: draft.source, messageID: draft.messageID,
@@ -175,8 +175,7 @@ package struct Sequencer: Sendable {
     /// the original's. The older settings may have that same revision number, but then the copy wins because its
     /// timestamp is later.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // Do not copy a change with revision 0, because the copy would need revision −1. Such a change is itself a
-        // copy.
+        // A change with revision 0 is already a copy. Do not copy it again, because that would need revision −1.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -195,19 +194,19 @@ package struct Sequencer: Sendable {
         // the time at which the original arrived.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The draft repeats a message whose timestamp is in the future. A stored duplicate would get the same
-            // timestamp, and after a restart this node's clock would jump to that time. So if the draft needs its own
-            // record, return nil: it then becomes a new message.
+            // // The original's timestamp is in the future. If this node stored the draft as a duplicate, the duplicate
+            // would get that timestamp too. After a restart, this node's clock would then jump to that time. So if the
+            // draft must be stored (`needsOwnRecord`), return nil to treat it as a new message.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// Chooses the timestamp for a duplicate that this node must store.
+    /// Chooses the timestamp for a duplicate message that this node must store.
     ///
-    /// The timestamp must be close to the original's, or other nodes would not recognize the duplicate. Uses the
-    /// current time if it is close enough, and otherwise the original's timestamp plus one tick.
+    /// Other nodes recognize a duplicate only if its timestamp is close to that of the original message. Returns the
+    /// current time if that is close enough. Otherwise, returns the original timestamp plus one tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
@@ -234,8 +233,9 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // These dead letters belong to `source`, and an older topic of that name was deleted. Write the deletion
-            // again, in case a peer missed it. Such a peer would show the new dead letters to the old topic's readers.
+            // An older topic with the same name as `source` was deleted. A peer that missed the deletion would think
+            // that the new dead letters belong to the old topic, and would show them to its readers. So write the
+            // deletion again.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -249,9 +249,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If an earlier topic had this name, repeat the record that deleted it. A peer that missed that record would
-        // confirm the new topic, but keep publishing to the old one. Write the creation first, so that the peer never
-        // sees the name as unused.
+        // If an earlier topic had this name, write its deletion record again. A peer that missed the deletion would
+        // confirm the new topic, but keep publishing to the old one. The deletion comes after the creation above, so
+        // that the peer never sees the name as unused.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -305,8 +305,8 @@ package struct Sequencer: Sendable {
 
     /// Replaces a topic with an empty one that has the same owner, groups and settings. Returns the new definition.
     ///
-    /// This method writes two records. The first creates the new topic, and the second deletes the old one. The new
-    /// topic takes effect only with the second record. So every node sees a topic with this name at all times.
+    /// This method writes two records. The first creates the new topic, which stays inactive. The second deletes the
+    /// old topic, and so activates the new one. Therefore no node ever finds that the topic is missing.
     ///
     /// - Parameter known: the definition that the caller used to check permissions. If the topic's permissions have
     ///   changed since then, the call is refused.
@@ -553,8 +553,8 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // The generations differ if the duplicate was published to an earlier topic with the same name. That topic
-            // has been deleted, so such a duplicate is always hidden.
+            // If the generations differ, this message was published to an earlier topic with the same name. That topic
+            // has been deleted, so hide the message even if it is the earlier copy.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -588,8 +588,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// Returns the receipt for a duplicate of this message. The publisher gets its acknowledgement only after the
-    /// record with the local sequence number `sequence` is stored.
+    /// Returns a copy of this receipt, for a publisher that has sent the same message again. The publisher gets its
+    /// acknowledgement only after the record with the local sequence number `sequence` is stored.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

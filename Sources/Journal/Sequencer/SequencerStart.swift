@@ -34,10 +34,9 @@ package struct SequencerStart: Sendable {
 
     /// Estimates when each message in `recent` arrived. The estimate is the message's timestamp, with two corrections:
     ///
-    /// - A time before the start of this process is moved up to that start. Otherwise, a peer with a slow clock could
-    ///   make the message's id expire too early.
-    /// - A time after the next message's estimate is moved back to that estimate. This corrects timestamps from a clock
-    ///   that runs ahead.
+    /// - No estimate is earlier than the start of this process. Otherwise, a peer with a slow clock could make the
+    ///   message's id expire too early.
+    /// - No estimate is later than that of the next message. This corrects timestamps from a fast clock.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -80,8 +79,8 @@ package struct SequencerSettings: Sendable {
     /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`. A row
     /// with a long key or many readers counts as several rows: see ``RowSize``.
     ///
-    /// One user who fills the tables must not block all other users. So there is a reserve on top of the limit: 250,000
-    /// rows by default (25% of the limit). Each user may take 50,000 of these rows (5% of the limit).
+    /// One user who fills the tables must not block all other users. So after the limit is reached, each user may still
+    /// add 5% of the limit (50,000 rows by default). All users together may add 25% (250,000 rows).
     package var rows = 1_000_000
     /// The memory limit for remembering which topics were deleted, in bytes; nil means no limit. Once the limit is
     /// exceeded, a user who deletes many topics must wait before creating a topic with a new name.

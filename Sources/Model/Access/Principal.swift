@@ -9,8 +9,8 @@ package struct Principal: Equatable, Sendable {
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package var expiry: WallTime?
-    /// Extra rights on individual topics, for example from a signed subscription. They apply even if the user's roles
-    /// or the token's `topics` claim do not include them. The topic's own permissions must still allow the action.
+    /// Extra rights on individual topics, for example from a signed subscription. These rights apply even if the user's
+    /// roles or the token's `topics` claim would not allow the action. The topic's own permissions must still allow it.
     package var grants: [TopicName: TopicRights] = [:]
     /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. On each stream,
     /// these rights are limited to what the stream allows guests to do. They never apply to system topics, tables or

@@ -8,9 +8,8 @@
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// The summary entries, which keep the cursor small. A node starts a new epoch at each restart. For each node, this
-    /// dictionary holds the latest epoch that the reader has read to the end. The node's earlier epochs count as read
-    /// too.
+    /// For each node, the latest epoch that the reader has read to the end. The node's earlier epochs count as read
+    /// too, so they need no entries in `offsets`. This keeps the cursor small.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// Identifies the series of partitions that one node has written in one topic. Each restart of the node adds a
@@ -24,8 +23,8 @@ package struct Cursor: Equatable, Sendable {
 
     /// The maximum number of partitions in a cursor from a client.
     package static let maximumPartitions = 16_384
-    /// A special offset that means "read to the end". It covers the partition that it is stored with, and all earlier
-    /// partitions that the same node wrote in the topic.
+    /// A special offset that means "read to the end". If a partition has this offset, the reader has read all of that
+    /// partition. The reader has also read all earlier partitions that the same node wrote in the topic.
     ///
     /// The value is 2⁵³ − 1, the largest integer that every JSON parser represents exactly. No real offset reaches it.
     package static let completeOffset: UInt64 = 9_007_199_254_740_991
@@ -85,7 +84,7 @@ extension Cursor {
         completeRuns[lineage] = max(completeRuns[lineage] ?? partition.origin.epoch, partition.origin.epoch)
     }
 
-    /// Whether a summary entry marks the partition as completely read.
+    /// Whether the partition is marked as completely read. See ``complete(through:)``.
     package func isComplete(_ partition: Partition) -> Bool {
         guard !completeRuns.isEmpty, let last = completeRuns[Lineage(partition)] else { return false }
         return partition.origin.epoch <= last
@@ -100,8 +99,8 @@ extension Cursor {
         }
     }
 
-    /// Whether the cursor has an unnecessary entry: an offset for a partition that a summary entry already marks as
-    /// completely read. Older clients send such cursors.
+    /// Whether the cursor has an unnecessary offset. An offset is unnecessary if `completeRuns` already says that its
+    /// partition has been read to the end. Older clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
     /// A copy of the cursor without redundant offsets. A partition's offset is redundant if `completeRuns` already says
@@ -121,9 +120,10 @@ extension Cursor {
         return cursor
     }
 
-    /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition. Does nothing if
-    /// that message is still unread. Also does nothing if the cursor has no offset for the partition, as with an old
-    /// partition that is marked as completely read.
+    /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition.
+    ///
+    /// Does nothing if that message is still unread, or if `offsets` has no entry for the partition. For example, a
+    /// partition that is marked as completely read normally has no entry.
     package mutating func rewind(_ partition: Partition, before offset: UInt64) {
         guard let seen = offsets[partition], offset <= seen else { return }
         offsets[partition] = offset > 1 ? offset - 1 : nil

@@ -57,7 +57,8 @@ package struct VersionVector: Equatable, Sendable {
         positions.remove(at: index)
     }
 
-    /// Returns the last position of one writer's records in each ``Slot``. The array is empty if the writer is unknown.
+    /// Returns one number for each ``Slot``: the position of the last record that `origin` wrote there. The array is
+    /// empty if `origin` is unknown.
     package func positions(of origin: Origin) -> [UInt64] {
         let (index, isKnown) = search(origin)
         return isKnown ? positions[index] : []

@@ -7,8 +7,7 @@ package struct LivingPeers: Equatable, Sendable {
     package let unreachable: [NodeID]
     /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
-    /// Some records were written by processes that have since exited. This value says how far those records have been
-    /// replicated.
+    /// Replication progress for the records that nodes wrote in earlier runs of their processes.
     package let ended: EndedRuns
 
     package init(runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], ended: EndedRuns = EndedRuns())
@@ -25,11 +24,11 @@ package struct EndedRuns: Equatable, Sendable {
     /// For each node, the latest epoch that has ended and is fully replicated. (An epoch is one run of the node's
     /// process.) Every member of the cluster has all the records that the node wrote up to the end of that epoch.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but only the reachable members count. They and this node must have the same records for the
-    /// epoch.
+    /// Like ``complete``, but ignores unreachable members. An epoch is listed once this node and all reachable members
+    /// have the same records from it.
     package var reachableComplete: [NodeID: Epoch]
-    /// An event loop must not rely on `complete` or `reachableComplete` until it has delivered all records up to this
-    /// local sequence number. Before that, the loop may still lack records from an epoch that counts as replicated.
+    /// An event loop may use `complete` and `reachableComplete` only after it has delivered all records up to this
+    /// local sequence number. Until then, some records of those epochs may not have reached the loop.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {

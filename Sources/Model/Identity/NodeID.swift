@@ -3,7 +3,7 @@
 /// The id belongs to the data directory and not to an address, so a node can move to another host. The text form is 16
 /// hexadecimal digits.
 package struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
-    /// The 8 bytes, most significant first. 0 is not a valid node.
+    /// The id's 8 bytes, most significant first. 0 is not a valid id.
     package let rawValue: UInt64
 
     package init(rawValue: UInt64) {

@@ -1,5 +1,5 @@
-/// Identifies one run of a node, from a start of its process to the next stop. An epoch consists of the start time in
-/// milliseconds (48 bits) and 16 random bits.
+/// Identifies one run of a node, from the start of its process until the process stops. The value consists of the start
+/// time in milliseconds (48 bits) and 16 random bits.
 ///
 /// A node creates a new epoch at every start. It syncs the epoch to disk before it writes any record.
 package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {

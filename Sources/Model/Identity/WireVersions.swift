@@ -30,7 +30,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let occupancy: UInt8 = 9
     /// The first version in which a registry can contain removed members.
     package static let departures: UInt8 = 3
-    /// The first version in which event loops of different nodes exchange peer messages.
+    /// The first version in which an event loop can send messages to the event loops of other nodes.
     package static let peerMessages: UInt8 = 4
     /// The first version with table rows.
     package static let rows: UInt8 = 4

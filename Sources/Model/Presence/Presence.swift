@@ -27,14 +27,14 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case typing = 1
         /// The connection answers requests in the topic. The entry's `state` is for routing, not for clients.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. Nodes use the entry's `state` to route
-        /// messages. It is not meant for clients.
+        /// The connection is a member of one of the topic's queue groups. The entry's `state` is for routing, not for
+        /// clients.
         case groupMember = 3
         /// The entry is not about a connection: it holds the number of subscribers that the topic has on one event
         /// loop. The `connection` field of its key identifies that event loop.
         case subscribers = 4
-        /// The connection uses a durable consumer that belongs to a consumer group. The entry's `state` is used for
-        /// routing and is not shown to clients.
+        /// The connection uses a durable consumer that belongs to a consumer group. The entry's `state` holds data for
+        /// routing messages. Clients do not see it.
         case sharingConsumer = 20
 
         /// Whether the topic's readers see the entries of this kind.
@@ -164,8 +164,7 @@ package struct PresenceList: Equatable, Sendable {
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The number of subscriptions to the topic, as reported by the event loops. This includes subscribers that are not
-    /// in `members`.
+    /// The number of subscriptions to the topic, including those of clients that are not in `members`.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

@@ -4,8 +4,7 @@ package struct JournalRead: Sendable {
     package let origin: Origin
     /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
-    /// The records from `origin` that the peer already has. For each ``Slot``, this is the position of the last such
-    /// record.
+    /// For each ``Slot``, the position of the last record from `origin` that the peer already has.
     package let after: [UInt64]
     /// The approximate maximum size of the records in one answer, in bytes. The first record is returned even if it is
     /// larger.

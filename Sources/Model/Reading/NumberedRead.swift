@@ -53,7 +53,7 @@ package struct NumberedRead: Sendable {
 }
 
 extension Cursor {
-    /// The number of messages up to this cursor: the sum of its offsets. The cursor's summary entries (see ``Cursor``)
-    /// hold no real offsets, so the sum leaves them out.
+    /// The number of messages up to this cursor: the sum of its offsets. The sum leaves out partitions that the cursor
+    /// only marks as completely read, because the cursor has no real offsets for them.
     package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
 }

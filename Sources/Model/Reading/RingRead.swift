@@ -3,7 +3,7 @@ package struct RingRead: Sendable {
     package let memoryPartition: MemoryPartition
     /// The offset of the last message that the peer already has. The read starts after this offset.
     package let after: UInt64
-    /// The approximate size of the answer, in bytes.
+    /// The approximate size limit of the answer, in bytes.
     package let byteLimit: Int
 
     package init(memoryPartition: MemoryPartition, after: UInt64, byteLimit: Int) {

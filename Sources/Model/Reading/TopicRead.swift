@@ -14,12 +14,13 @@ package struct TopicRead: Sendable {
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// If a partition is set, the result includes duplicates, because a redelivery may need one. A message that was
-    /// published twice can have a copy in two partitions, and each node normally shows only one copy. If a consumer
-    /// moves to another node, that node must redeliver the same copy that the consumer got before.
+    /// A message that was published twice can have a copy in two partitions. Normally, a node shows one copy and hides
+    /// the other. But a read of a single partition hides no copies. A consumer needs this when it moves to another
+    /// node: the new node must redeliver the same copy that the consumer got before.
     package let partition: Partition?
-    /// Set this property if you need each message's number within the topic (``TopicPage/numbers``). For every
-    /// partition of the topic, including old ones, give the last offset that the reader's event loop has seen.
+    /// Set this property if you need each message's number within the topic (``TopicPage/numbers``). For each
+    /// partition, give the last offset that the reader's event loop has seen. Include all of the topic's partitions,
+    /// even old ones.
     package var numberedHeads: Cursor?
     /// The user whose access to table rows is checked; nil to return all rows. Applies only to the read mode `history`.
     ///
@@ -127,15 +128,15 @@ package struct TopicPage: Sendable {
     /// - `resolve`: the cursor to start from.
     /// - `history`: the cursor after the last returned message.
     package var cursor: Cursor
-    /// The local sequence number that the read has reached in this node's log. Used in the read mode `following`.
+    /// How far the reader has got in this node's log, as a local sequence number. Used only in the mode `following`.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number of the topic's newest message (see ``Bookmark``). If the read starts at `.message(receipt)`, this is
-    /// instead the number of the message that the receipt identifies.
+    /// The number of the topic's newest message (see ``Bookmark``). If the read starts after a message that was just
+    /// published (`.message`), this is the number of that message instead.
     ///
     /// It is nil if the read mode is not `numbered`, or if the start position is unknown.
     package var number: UInt64?

@@ -49,7 +49,7 @@ package final class MessageMetadata: Equatable, Sendable {
     /// The maximum number of headers in a message.
     package static let headerLimit = 256
 
-    /// Returns nil for a plain JSON message.
+    /// Returns nil if the message needs no metadata: it is JSON, has no headers and excludes no session.
     package convenience init?(contentType: ContentType, headers: [MessageHeader] = [], excludedSession: String? = nil) {
         guard contentType != .json || !headers.isEmpty || excludedSession != nil else { return nil }
         self.init(contentType, headers, excludedSession)

@@ -160,19 +160,20 @@ package final class Message: Sendable, Equatable {
 
 /// A change to a topic.
 package enum TopicChange: Sendable, Equatable {
-    /// Creates a generation of a topic. Its settings have revision 0.
+    /// Creates a topic, with settings at revision 0. The number `generation` distinguishes this topic from earlier
+    /// topics with the same name.
     case created(
         TopicName, generation: UInt32, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability,
         owner: String, groups: [String], settings: TopicSettings)
     /// Changes the settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
     ///
-    /// A node may also write a copy of another node's change. The copy's revision is one lower, so that the copy never
-    /// overrides the original.
+    /// A node may also write a copy of another node's change, so that peers get the new settings before this node's
+    /// next messages. The copy's revision is one lower than the original's, so the copy never overrides the original.
     ///
     /// `owner` matters when two users create the same topic concurrently. The change takes effect only if the topic
     /// ends up belonging to `owner`. Older nodes send nil, which matches any owner.
     case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings, owner: String? = nil)
-    /// Deletes a generation and all earlier ones.
+    /// Deletes the topic with this name and generation, and all earlier topics with the same name.
     case destroyed(TopicName, generation: UInt32)
 
     package var name: TopicName {

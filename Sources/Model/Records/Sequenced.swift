@@ -7,11 +7,11 @@ package struct Sequenced: Sendable {
     package let sequence: UInt64
     package let record: Record
     private var effect: Effect?
-    /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
-    /// old version of a row.
+    /// True if the message must not be delivered. Such a message is a duplicate, has expired, belongs to a deleted
+    /// topic, or is an old version of a row.
     package let isSilent: Bool
-    /// Whether this is a duplicate whose timestamp is earlier than that of the copy that arrived first. Ordinary
-    /// subscribers skip it like any duplicate, but queue groups receive it.
+    /// Whether this is a duplicate that has an earlier timestamp than the copy that arrived first. Ordinary subscribers
+    /// skip it like any duplicate, but queue groups receive it.
     ///
     /// Copies can arrive in a different order on each node. Queue groups therefore choose the copy by its timestamp, so
     /// that all nodes make the same choice.
@@ -58,8 +58,8 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// For a table row, the users who could read its previous version on this node. If nil, the message's `row.former`
-    /// is used instead.
+    /// For a table row, the users who could read its previous version on this node. If this property is nil, the access
+    /// check uses the message's `row.former` instead.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
     /// The message's number within its topic, counted in order of arrival at this node (see ``Bookmark``). It is set
@@ -85,17 +85,19 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether the message needs a record that this process wrote. If so, a duplicate is written again when the
-    /// original came from another node or from before a restart. The acknowledgement level `replicated` needs this,
-    /// because a process can count replicas only for its own records.
+    /// Whether this process must write its own record of the message, even if the message is a duplicate. This matters
+    /// when the original came from another node, or from before a restart.
+    ///
+    /// It is true for the acknowledgement level `replicated`, because a process can count replicas only for its own
+    /// records.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
     /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
-    /// The permissions of these other topics decide who may read the message. A peer gets the current settings of these
-    /// topics before it gets the message.
+    /// Topics other than `topic` whose permissions decide who may read the message. A peer gets their current settings
+    /// before it gets the message.
     package var governingTopics: [TopicName] = []
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?

@@ -25,8 +25,8 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 package enum PurgeRecord: Hashable, Sendable {
     /// From now on, all nodes forget the names of deleted topics. This also applies to topics that are deleted later.
     case begun
-    /// Identifies a deleted topic by the fingerprint of its name, and gives its last deleted generation. Only snapshots
-    /// contain this record.
+    /// The fingerprint of a deleted topic's name, and the last generation that was deleted. Only snapshots contain this
+    /// record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 

@@ -63,8 +63,8 @@ package struct Registry: Equatable, Sendable {
         return transition(of: entry.name) { $0.merge(shared) }
     }
 
-    /// Replaces this registry's copy of `definition` with the given object, if the two are equal. Several registries
-    /// can then share one object, which saves memory.
+    /// If this registry holds a copy that is equal to `definition`, drops the copy and keeps `definition` instead.
+    /// Several registries can then share one object, which saves memory.
     package mutating func share(_ definition: TopicDefinition) {
         guard var entry = entries[definition.name] else { return }
         entry.share(definition)
@@ -105,8 +105,8 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// When a schedule was created; zero if the schedule was removed. If the creating node already knew a topic, this
-    /// time is later than that topic's creation time.
+    /// When a schedule was created; zero if the schedule was removed. This time is later than the creation time of
+    /// every topic that the node knew when it created the schedule.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time

@@ -24,8 +24,8 @@ extension TopicEntry {
 extension TopicEntry.Generation {
     /// Writes the generation's number and a byte of flags. The flags say which parts follow:
     /// - 1: the creation.
-    /// - 2: one set of settings without an `owner`. If the initial settings are known, they go here, with the same
-    ///   stamp as the creation.
+    /// - 2: one set of settings without an `owner`. These are the topic's initial settings if they are known. Initial
+    ///   settings are written with the stamp of the creation.
     /// - 4: a list of the settings changes that have an `owner`.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }

@@ -22,11 +22,11 @@ package struct TopicEntry: Equatable, Sendable {
     package struct Generation: Equatable, Sendable {
         package let number: UInt32
         package var creation: Creation?
-        /// The settings with which the topic was created; nil if the creation is unknown, or if a change has replaced
-        /// these settings.
+        /// The settings with which the topic was created. Nil if this node has not seen the record that created the
+        /// topic, or if the settings have been replaced since.
         var initialSettings: TopicSettings?
         /// Changes to the topic's settings, newest first. Each change names the user who owned the topic when the
-        /// change was made. The list keeps one change for each such owner: the one that overrides the rest.
+        /// change was made. The list keeps only the newest change for each owner.
         ///
         /// There can be several owners if two users create the topic at the same time, because the nodes then briefly
         /// disagree. Only the change that names the current owner takes effect. The other changes are kept, because a
@@ -106,9 +106,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // The topic's original settings may be gone, so put its current settings in the creation record.
-                // Default settings would be unsafe: the receiving node would treat a private topic as public until the
-                // real settings arrive.
+                // The change that creates the topic needs settings, but the original settings may be gone. Use the
+                // current ones. The defaults would be unsafe: the receiving node would treat a private topic as public
+                // until the real settings arrive.
                 let settings = generation.settings
                 changes.append(
                     (
@@ -133,8 +133,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation number to use when the topic is next created. It stops at `UInt32.max`: once generation
-    /// `UInt32.max` is deleted, the topic cannot be created again.
+    /// The generation number to use when the topic is next created. The number never exceeds `UInt32.max`. Once that
+    /// generation is deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.
@@ -200,8 +200,8 @@ package struct TopicEntry: Equatable, Sendable {
         } else {
             merged.insert(other, at: index)
         }
-        // Rebuild the entry only if something has changed. Otherwise keep the existing definition object, because other
-        // parts of the node share it.
+        // Rebuild the entry only if something has changed. An unchanged entry keeps its definition object, which other
+        // parts of the node share.
         if merged != generations { self = TopicEntry(name: name, ended: ended, generations: merged) }
     }
 }
@@ -243,8 +243,8 @@ extension TopicEntry.Generation {
         add(other.changes)
     }
 
-    /// Adds changes to the settings. Each change can name the user who owned the topic at the time. If several changes
-    /// name the same owner, only the one with the highest revision is kept.
+    /// Records changes to the topic's settings. Each change can name the user who owned the topic at the time. For each
+    /// owner, only the change with the highest revision is kept.
     mutating func add(_ others: [TopicEntry.Settings]) {
         var owners: Set<String?> = []
         changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }

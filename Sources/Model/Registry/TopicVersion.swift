@@ -47,9 +47,9 @@ package final class TopicVersion: Equatable, Sendable {
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // Two nodes created the topic at the same time. The earlier creation won, but the sender knows only the later
-        // one. So the sender's change to the settings may never take effect here. Check only that this node has
-        // received that change or a newer one.
+        // Two nodes created the topic at the same time, and the earlier creation won. The sender knows only the
+        // creation that lost, so its change to the settings may never take effect here. It is therefore enough that
+        // this node has received that change, or a newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }

@@ -1,12 +1,12 @@
 /// How much a write increases the revision number of a row or of a topic's settings.
 ///
-/// When two writes conflict, the higher revision wins. If only one of them revokes access, that write must win. So it
-/// increases the revision by a large step, while an ordinary write adds 1. Older versions of Roost also compare
-/// revisions, so they choose the same winner.
+/// When two writes conflict, the higher revision wins. A write that revokes access must win against an ordinary write.
+/// So revoking access increases the revision by a large step, while an ordinary write adds 1. Older versions of Roost
+/// also compare revisions, so they choose the same winner.
 package enum RevisionStep: Sendable {
     /// An ordinary write, which does not revoke anyone's access.
     case write
-    /// A write in which an ordinary user removes readers or rights. The user is neither the topic's owner nor an admin.
+    /// A write that removes readers or rights, made by a user who is neither the topic's owner nor an admin.
     case removalByUser
     /// A write in which the topic's owner or an admin removes readers or rights.
     case removalByOwner
@@ -23,9 +23,10 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`. Other users must not
-        // be able to reach that multiple with many removals. So once the revision is halfway there, their removals add
-        // only 1. The remaining half then takes about 500 billion writes.
+        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`, so that the owner's
+        // write wins. An ordinary user must not be able to catch up by revoking access many times. So once the revision
+        // is halfway to that multiple, such a user's removal adds only 1. Catching up then takes about 500 billion
+        // writes.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

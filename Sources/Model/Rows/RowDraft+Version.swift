@@ -34,9 +34,9 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // If `isHidden` is true here, the table's owner is deleting a row that the owner cannot read. Treat that like a
-        // write that removes readers from the row. Such a write gets a much higher revision, so that a concurrent write
-        // cannot undo it.
+        // If `isHidden` is true here, the table's owner is deleting a row without being allowed to read it. Treat that
+        // like a write that removes readers from the row. Such a write gets a much higher revision, so that a
+        // concurrent write cannot undo it.
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)

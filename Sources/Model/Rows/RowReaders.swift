@@ -59,8 +59,8 @@ package enum FormerReaders: Equatable, Sendable {
         case .everybody: return .everybody
         case .some(let known):
             let all = known.union(readers)
-            // If the combined list is too long, keep only `readers`. Do not use `.everybody` instead: users who never
-            // had access to the row would then see its key.
+            // If the combined list is too long, keep only `readers`. Falling back to `.everybody` would reveal the
+            // row's key to users who never had access to the row.
             let isShort =
                 all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
             return isShort ? .some(all) : .some(readers)

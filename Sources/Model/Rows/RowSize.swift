@@ -1,5 +1,5 @@
 extension String {
-    /// The approximate memory that a node needs to keep this name in a list, in bytes.
+    /// The approximate number of bytes that this string takes in a list of names.
     var memorySize: Int { utf8.count + Self.nameOverhead }
 
     /// The bytes that a name needs in addition to its text: the `String` itself and the header of its heap allocation.
@@ -36,17 +36,17 @@ extension RowVersion {
     }
 }
 
-/// Computes how much a row counts toward a node's row limit. A row with a long key or many readers counts as several
-/// rows.
+/// A node holds a limited number of rows. This type computes how much of that limit a row uses: a row with a long key
+/// or many readers counts as several rows.
 package enum RowSize {
-    /// The key and the readers' names add 1 to a row's weight for every 256 bytes that they use.
+    /// A row counts as one more row for every 256 bytes of memory that its key and its readers' names use.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The next write to the row will copy the current readers to the list of former readers. The weight already
-    /// includes the memory for that copy. So deleting the row, removing readers or changing the value never increases
-    /// the weight.
+    /// The weight never increases when a client deletes the row, removes readers or changes the value. Such a write
+    /// does need more memory, because it copies the current readers to the list of former readers. But the weight
+    /// includes that memory in advance.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

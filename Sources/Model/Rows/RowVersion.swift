@@ -23,7 +23,7 @@ package struct RowVersion: Equatable, Sendable {
 ///
 /// The higher revision wins. Every write increases the revision, so a new version always beats the version that it was
 /// based on, even if the clocks are wrong. If the revisions are equal, the later time wins. If the times are equal too,
-/// the origin decides. The order of arrival does not matter, so all nodes agree.
+/// the ids of the writers break the tie. The order of arrival does not matter, so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -86,7 +86,8 @@ package enum RowEvent: String, Sendable {
 package struct RowDraft: Sendable {
     /// How the row's readers change.
     package enum Readers: Sendable {
-        /// Keeps the row's current readers. A new row can be read by everybody who may read the table.
+        /// Keeps the row's current readers. If the row does not exist yet, everybody who may read the table will be
+        /// able to read it.
         case kept
         /// Replaces the row's readers. With nil, everybody who may read the table can read the row.
         case changed(RowReaders?)
@@ -95,8 +96,8 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The publisher's rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, who must be allowed to read the row in order to change it. Nil skips this check, for example for
-    /// admins.
+    /// The publisher. A publisher may change a row only if it may read that row. If this is nil (for example, for an
+    /// admin), the check is skipped.
     package let writer: Principal?
     /// The name of the table's owner; empty if the table has none.
     package let owner: String

@@ -117,8 +117,8 @@ package struct ScheduleEntry: Equatable, Sendable {
         user = schedule?.creator.user
     }
 
-    /// Compares all fields except `user`, which is missing on a node that has received only the schedule's removal
-    /// record.
+    /// Compares all fields except `user`. A node does not know the user if it has received only the record that removed
+    /// the schedule.
     package static func == (left: ScheduleEntry, right: ScheduleEntry) -> Bool {
         (left.schedule, left.stamp) == (right.schedule, right.stamp)
     }
@@ -138,14 +138,15 @@ package struct ScheduleEntry: Equatable, Sendable {
         return isNews
     }
 
-    /// Returns this entry as one change for a snapshot: either the schedule's creation or its removal.
+    /// Returns the change that represents this entry in a snapshot: `created` if the schedule exists, otherwise
+    /// `removed`.
     package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
 
     /// The changes from which a node can rebuild this entry, including its ``user``.
     ///
-    /// A removed schedule needs two changes, because a removal has no field for the user. The second change creates a
-    /// dummy schedule that holds the user. Older builds can read this format too. The dummy schedule never runs,
-    /// because a removal overrides every creation.
+    /// A removed schedule needs two changes. The first is the removal, which has no field for the user. So the second
+    /// creates a dummy schedule that holds the user. The dummy never runs, because a removal overrides every creation.
+    /// Older builds can read this format too.
     func checkpointChanges(id: String) -> [ScheduleChange] {
         guard schedule == nil, let user else { return [snapshotChange(id: id)] }
         let placeholder = Schedule(

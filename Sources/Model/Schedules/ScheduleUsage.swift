@@ -13,7 +13,7 @@ struct ScheduleUsage: Equatable, Sendable {
         private var removals: [Int64: Int] = [:]
 
         /// Counts the schedules that exist now, plus those that were removed after `time`. Removals are recorded by the
-        /// hour, so the count starts with the hour that follows `time`.
+        /// hour. Those in the same hour as `time` are not counted.
         func ids(since time: WallTime) -> Int {
             let oldest = Self.hour(of: time)
             var total = live

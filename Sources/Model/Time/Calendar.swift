@@ -4,8 +4,8 @@
 /// followed a wrong jump at once, messages would expire and be deleted for good. To prevent this, the calendar accepts
 /// a jump only after the jump has lasted for some time. Until then, the calendar advances with a monotonic clock.
 package struct Calendar: Sendable {
-    /// If the system's clock differs from the calendar by at most this much (1 s), the calendar follows it immediately.
-    /// NTP can make a clock jump by as little as 128 ms (RFC 5905 §11.2).
+    /// The largest jump of the system's clock that the calendar follows immediately: 1 s. Small jumps are normal,
+    /// because NTP may correct an error above 128 ms with a jump (RFC 5905 §11.2).
     package static let tolerance: Duration = .seconds(1)
     /// After the system's clock jumps, the calendar waits this long before it accepts the new time: 10 minutes.
     package static let adoptionDelay: Duration = .seconds(600)
@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of this calendar. Normally 0. After the system's clock jumps,
-    /// the two differ until the calendar adopts the new time.
+    /// How many milliseconds the system's clock is ahead of this calendar. The value is 0, except after a jump of the
+    /// system's clock that the calendar has not accepted yet.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

@@ -28,14 +28,14 @@ package struct TokenBucket: Sendable {
         return true
     }
 
-    /// Takes a token. If the bucket has none, it goes into debt and this method returns false.
+    /// Takes a token, even if the bucket is empty. Returns false if the bucket is now in debt.
     package mutating func charge(at now: MonotonicTime) -> Bool {
         fill(at: now)
         level = max(level - Self.token, -Self.deepestDebt)
         return level >= 0
     }
 
-    /// When the bucket's level will be back at zero. In the past if the level is not negative.
+    /// When the bucket will be out of debt. If it has no debt, this time has already passed.
     package var debtEnds: MonotonicTime {
         counted + .nanoseconds(level >= 0 ? 0 : (-level + perSecond - 1) / perSecond)
     }

@@ -18,8 +18,8 @@ package enum DeadLetterGeneration {
     ///   - source: the generation of the source topic.
     ///   - lowest: the lowest generation that the dead-letter topic can have. All lower ones are deleted.
     ///   - startsSpares: whether the dead-letter topic may start to use spare numbers (see ``DeadLetterGeneration``).
-    ///     Pass false while a node with an older build is alive. Such a node would later choose spare numbers that
-    ///     belong to another generation of the source topic.
+    ///     Pass false while any live node runs an older build. That node could later pick a spare number that is
+    ///     reserved for another generation of the source topic.
     package static func next(forSource source: UInt32, lowest: UInt32, startsSpares: Bool) -> UInt32 {
         if lowest < spares.lowerBound, source < spares.lowerBound, lowest <= source || !startsSpares {
             return max(lowest, source)
@@ -28,8 +28,8 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Takes the generation of a dead-letter topic, and returns the matching generation of its source topic. The dead
-    /// letters cannot come from a newer generation of the source.
+    /// Takes the generation of a dead-letter topic. Returns the newest generation of the source topic that the dead
+    /// letters can come from.
     static func source(of generation: UInt32) -> UInt32 {
         spares.contains(generation) ? (generation - spares.lowerBound) / blockSize : generation
     }

@@ -31,8 +31,8 @@ extension String {
         guard count != otherCount else { return self < other }
         let longer = count > otherCount ? utf8 : other.utf8
         let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // `<` can only be wrong if the extra part of the longer text starts with a combining mark. The lowest mark is
-        // U+0300, so the first byte of any mark is at least 0xCC.
+        // `<` can be wrong only if the longer text has a combining mark at the position where the shorter text ends.
+        // Combining marks start at U+0300, so their first byte is at least 0xCC.
         guard next >= 0xCC else { return self < other }
         // Append a NUL to both texts, so that neither is a prefix of the other.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")

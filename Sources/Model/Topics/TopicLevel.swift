@@ -18,7 +18,8 @@ struct TopicLevel: Hashable, Sendable {
 
     /// The levels of a valid name or filter.
     ///
-    /// - Parameter form: the normal form of `text`. Text that is already normalized is not normalized again.
+    /// - Parameter form: says whether `text` is already in Unicode Normalization Form C. If not, it is normalized
+    ///   first.
     static func all(in text: String, _ form: NormalForm) -> [TopicLevel] {
         // It is safe to normalize before splitting: normalization never adds or removes a `/`, `+` or `#`.
         guard form.isComposed else { return text.composedBytes.withUnsafeBufferPointer { all(inComposed: $0) } }

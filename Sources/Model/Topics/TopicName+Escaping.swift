@@ -55,7 +55,7 @@ extension TopicName {
         return name
     }
 
-    /// Whether ``init(escaping:)`` has cut the name because it was too long.
+    /// Whether this name was too long, so that ``init(escaping:)`` had to shorten it.
     package var isShortened: Bool {
         text.utf8.count > Self.maximumLength - 4 && text.utf8.suffix(Self.hashSuffixLength).starts(with: "%~".utf8)
     }

@@ -173,11 +173,11 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return TopicName(checked: text.topicLevels[..<first].joined(separator: "/"))
     }
 
-    /// Returns a simpler filter that matches at least the same names, by replacing the last levels with `#`. For
-    /// example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
+    /// Returns a simpler filter that matches at least the same names. It keeps the first `count` levels and replaces
+    /// the rest with `#`. For example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// Keeps the first `count` levels, and all levels before the first wildcard. If `#` would replace fewer than two
-    /// levels, returns the filter unchanged.
+    /// The levels before the first wildcard are always kept. If `#` would replace fewer than two levels, the filter is
+    /// returned unchanged.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)

@@ -55,7 +55,7 @@ package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
     /// Replaces the subscriber's cursor for a table. The new offsets can be lower than the old ones if the client has
-    /// reconnected to a node that is behind. That node sends the missing row versions when it gets them.
+    /// reconnected to a node that is behind. That node sends the missing row versions once it has caught up.
     case replaced(topic: String, Offsets)
     /// These partitions are removed from the cursor.
     case removed(topic: String, partitions: [String])

@@ -13,8 +13,8 @@ package struct Machine {
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
         /// Enqueues an ack for a message, or a reply to a request. `connection` is the connection on which that message
-        /// or request arrived. Its id is valid only there, so the client never sends the ack or reply on another
-        /// connection.
+        /// or request arrived. The client never sends the ack or reply on another connection, because message ids and
+        /// request ids are valid on one connection only.
         case ackOrReply(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, SubscriberID, topic: String, SubscriptionOptions)
         case unsubscribe(SubscriberID)
@@ -426,7 +426,7 @@ package struct Machine {
     /// Pending calls fail, with one exception. If the provider fails while the client is reconnecting, the calls keep
     /// waiting, as in any temporary outage.
     ///
-    /// - Parameter code: 1006 if the provider failed.
+    /// - Parameter code: a WebSocket close code. Pass 1006 if the provider failed.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { context.reportError(error) } else { failAllPending(error) }

@@ -106,7 +106,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 
-    /// From where a host can be reached: its own machine, its private network, or anywhere.
+    /// Says whether a host can be reached only from its own machine, from its private network, or from anywhere.
     private enum Scope {
         case machine
         /// Private addresses (RFC 1918, RFC 3927 and RFC 4193).

@@ -50,8 +50,8 @@ struct Outbox {
     static let maxInFlight = 1_000
     /// Close codes that report a client error: a protocol violation, or a frame with an invalid type, encoding or size.
     static let clientErrorCodes: Set<Int> = [1002, 1003, 1007, 1009]
-    /// After this many failed attempts, a request is sent alone. An attempt fails if the connection drops while the
-    /// request is in flight.
+    /// After this many failed attempts, a request is sent while no other request is in flight. An attempt fails if the
+    /// connection drops before the answer arrives.
     static let isolateAfterAttempts = 2
     /// After this many failed attempts, the client gives up on a request.
     static let maxAttempts = 8

@@ -26,7 +26,8 @@ struct ServerSubscription {
 /// offsets.
 struct SubscriptionRequest {
     enum Purpose {
-        /// Subscribes for a new subscriber. `isShared` is true if other subscribers may receive the same messages.
+        /// Starts the subscription for a new subscriber. `isShared` is true if other subscribers may receive the same
+        /// messages.
         case start(SubscriberID, isShared: Bool)
         /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
         case getNewestCursor(SubscriberID)

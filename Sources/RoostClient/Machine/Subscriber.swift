@@ -134,8 +134,8 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // The application may have resumed from the cursor of an earlier subscription (`since`). If a copy of this
-        // message lies at or before that cursor, the application already has the message.
+        // The application may already have received another copy of this message, through an earlier subscription. That
+        // is the case if the position of a known copy is at or before the `since` cursor.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset

@@ -32,9 +32,9 @@ struct Subscriptions {
     /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
     /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
-    /// Subscriptions that are waiting to be resumed. If two subscriptions can match the same topic, they are resumed
-    /// one after the other. The reason is that each request moves the topic's read position, and the node may process
-    /// requests in any order.
+    /// Subscriptions that are waiting to be resumed. If two subscriptions can match the same topic, the client resumes
+    /// them one after the other. Resuming moves the topic's read position on the node, so the order matters. If the
+    /// client sent both requests at once, the node could process them in either order.
     private var queuedResumes: [String] = []
     /// The subscriptions that the node may now be serving from the wrong position. This can happen when a new
     /// subscriber starts from its own cursor. The client ignores the messages of these subscriptions until it has
@@ -114,8 +114,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // Subscribers to the same topic share one subscription, which is resumed below. A subscriber that already has a
-        // cursor needs no other request, so remove it from the queue, unless it is paused.
+        // The code below resumes each topic's subscription. That is enough for a subscriber that already has a cursor.
+        // So remove such subscribers from the queue, except for the paused ones.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {

@@ -67,7 +67,7 @@ actor Driver {
 
     // MARK: Calls
 
-    /// Makes a call. Calls are processed in the order in which this function is called.
+    /// Passes a call to the state machine. The machine processes calls in the order in which they were made.
     nonisolated func call(
         onReply: (@Sendable (JSONValue) -> Void)? = nil, _ input: @Sendable (CallID) -> Machine.Input
     ) -> PendingCall {

@@ -10,7 +10,8 @@ public struct Published: Sendable {
     public var id: String { json["id"]?.string ?? "" }
     /// The partition of the message.
     public var partition: String { json["partition"]?.string ?? "" }
-    /// The message's number in its partition, starting at 1. It is 0 if there was no response.
+    /// The message's number in its partition, starting at 1. It is 0 if the message was published with
+    /// ``Acknowledgement/unacknowledged``, because the node then sends no response.
     public var offset: UInt64 { json.view["offset"]?.unsigned ?? 0 }
     /// How durably the message was stored when the node responded.
     public var acknowledgement: Acknowledgement { json["ack"]?.string.flatMap(Acknowledgement.init) ?? .unacknowledged }

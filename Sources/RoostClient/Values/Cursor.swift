@@ -77,9 +77,8 @@ extension Offsets {
 
     /// Raises each partition's offset to its value in `cursor`. Never lowers an offset.
     ///
-    /// `cursor` can mark a partition as fully read. The mark also covers the older partitions that the same node wrote,
-    /// so this method removes their entries. This keeps the cursor small, although every restart of a node adds a
-    /// partition.
+    /// If `cursor` says that a partition is fully read, the older partitions of the same node count as fully read too.
+    /// This method removes their entries. Otherwise the cursor would grow with every restart of a node.
     mutating func advance(to cursor: Offsets) {
         for (partition, offset) in cursor where offset > self.offset(of: partition) {
             if offset == Self.complete { self = filter { !Self.isCoveredBy($0.key, partition) } }

@@ -15,7 +15,8 @@ package struct LoginThrottle: Sendable {
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// How long a failure counter is kept after its last failure. Reaching `capacity` can evict the counter sooner.
+    /// How long a failure counter is kept after its last failure. It can be dropped sooner if there are too many
+    /// counters (see `capacity`).
     package static let failureLifetime: Duration = .seconds(900)
     /// The maximum number of failure counters in `recent`. When the limit is reached, the counters in `older` are
     /// dropped, and those in `recent` move to `older`.

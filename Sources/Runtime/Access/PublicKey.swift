@@ -4,8 +4,8 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// Stands for the type of the key. The key also works with the other algorithms of the same
-    /// ``TokenAlgorithm/family``. For example, the value is `rs256` for every RSA key.
+    /// An algorithm that identifies the type of the key. For example, every RSA key has the value `rs256`. The key also
+    /// works with the other algorithms of the same ``TokenAlgorithm/family``.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 

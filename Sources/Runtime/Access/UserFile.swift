@@ -49,7 +49,8 @@ package struct UserFile: Sendable {
         self.init(users)
     }
 
-    /// Whether a user name is valid: 1 to 64 bytes without control characters, spaces, `:`, `,` and `#`.
+    /// Whether a user name is valid. It must be 1 to 64 bytes long, and must not contain a control character, a space,
+    /// `:`, `,` or `#`.
     package static func isValid(name: String) -> Bool {
         (1...64).contains(name.utf8.count)
             && !name.unicodeScalars.contains {

@@ -103,8 +103,8 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// If `$audit` turns out to have been deleted, the entries that this node wrote just after startup are lost. This
-    /// method then writes them again, from the copies in `early`.
+    /// Just after startup, this node may write entries to `$audit` without knowing that the topic was deleted. Such
+    /// entries are lost. This method writes them again, from the copies in `early`.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

@@ -1,17 +1,18 @@
 import Broker
 import Journal
 
-/// Divides a node's memory among the kinds of stored data. Each kind needs a limit. When memory runs low, the node can
-/// close connections, but that frees no stored data.
+/// Divides a node's memory among the kinds of stored data. Each kind needs a limit, because a node that runs low on
+/// memory frees it by closing connections, and that frees no stored data.
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
 package struct MemoryShares {
-    /// The memory of a topic with a name of typical length and a few messages, on a node with one event loop.
+    /// How many bytes of memory one topic uses. This assumes a name of typical length, a few messages, and a node with
+    /// one event loop.
     private static let topicBytes = 1_200
     /// The extra memory that a topic needs for each additional event loop.
     private static let topicBytesPerLoop = 130
-    /// The memory that is allowed for one row. A larger row counts as several rows towards the row limit (see
+    /// The memory allowance for one row, in bytes. A larger row counts as several rows towards the row limit (see
     /// `RowSize`).
     private static let rowBytes = 800
     /// The bytes needed to remember one message id.

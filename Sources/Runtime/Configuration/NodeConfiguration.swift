@@ -51,7 +51,8 @@ package struct NodeConfiguration: Sendable {
     package let tokenRole: String
     /// The audience and the issuer that tokens must name.
     package let tokenParties: TokenParties
-    /// The origins of the web pages that may authenticate with the cookie, or send requests without a token.
+    /// The origins of trusted web pages. These pages may log in with the token cookie, or send requests without a
+    /// token.
     package let origins: [String]
     /// The host names that clients without a token may use to reach the node. IP addresses and this machine's own names
     /// are always allowed.

@@ -80,7 +80,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case queryBytes = "limits.query-bytes"
     case queries = "limits.queries"
 
-    /// The section of the file that defines roles, by name.
+    /// The section of the file that defines roles. Its keys are the names of the roles.
     package static let roles = "roles"
     /// The section of the file with the rules for new topics. Its keys are topic filters.
     package static let topics = "topics"

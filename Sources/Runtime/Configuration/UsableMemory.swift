@@ -10,7 +10,7 @@ package func usableMemory(
 ) -> Int {
     var usable = physical
     for line in (read("/proc/self/cgroup") ?? "").split(separator: "\n") {
-        // A line has the form `hierarchy:controllers:path`. Version 2 lists no controllers.
+        // A line has the form `hierarchy:controllers:path`. With cgroup version 2, `controllers` is empty.
         let fields = line.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false)
         guard fields.count == 3, fields[1].isEmpty || fields[1].split(separator: ",").contains("memory") else {
             continue

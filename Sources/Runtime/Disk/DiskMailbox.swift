@@ -8,7 +8,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     private var isWakeRequested = false
     /// A new element wakes the receiving thread only if the element is more urgent than this.
     private var wakeThreshold = Urgency.sometime
-    /// Some elements are queued without waking the consumer. This is the urgency of the most urgent one.
+    /// The highest urgency among the elements that were queued without waking the receiving thread.
     private var highestQuietUrgency = Urgency.sometime
     private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
     private let condition = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
@@ -73,7 +73,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// Normally wakes the consumer. But a consumer that is about to wake up anyway can ask to be woken only for
         /// more urgent elements (see ``drain(until:wakingAbove:)``).
         case soon
-        /// Wakes the consumer, unless the consumer has asked to be woken only for ``now``.
+        /// Wakes the consumer, unless the consumer has asked to be woken only for elements with the highest urgency.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -86,12 +86,12 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     /// Waits until an urgent element arrives or the deadline passes. Then removes and returns all elements, in order.
     ///
     /// - Parameter wakeThreshold: an element ends the wait only if its urgency is above this threshold. If the deadline
-    ///   is near anyway, pass a higher threshold to save wakeups.
+    ///   is near, pass a higher threshold, so that the thread wakes up less often.
     package func drain(until deadline: MonotonicTime, wakingAbove wakeThreshold: Urgency = .sometime) -> [Element] {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold
-        // An element that is already queued may be above the new threshold. If so, do not wait.
+        // Do not wait if the queue already holds an element whose urgency is above the new threshold.
         if highestQuietUrgency > wakeThreshold { isWakeRequested = true }
         var end = timespec(
             tv_sec: Int(deadline.nanoseconds / 1_000_000_000), tv_nsec: Int(deadline.nanoseconds % 1_000_000_000))

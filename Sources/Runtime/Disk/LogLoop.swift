@@ -42,8 +42,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// The maximum time that one iteration of the loop spends answering reads. The loop may spend the same time again
-    /// on `surveys`.
+    /// The maximum time that one iteration of the loop spends answering reads. The requests in `surveys` have a
+    /// separate time limit of the same length.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -80,7 +80,8 @@ struct LogLoop: ~Copyable {
                 execute(command, written)
             }
             write(written)
-            // Publishers are waiting, so start the next sync and report completed syncs before answering any reads.
+            // Publishers are waiting for syncs, so syncs come before reads. Start the next sync, and report the ones
+            // that have finished.
             startSyncIfDue(syncs)
             notifyDurable()
             checkSyncDuration()
@@ -132,13 +133,12 @@ struct LogLoop: ~Copyable {
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// Decides which commands may wake the sleeping log thread. A command wakes the thread only if it is more urgent
-    /// than the returned level.
+    /// Returns the level of urgency that a command must exceed to wake the sleeping log thread.
     ///
-    /// If the thread will wake up within `writeDelay` anyway, the level is higher, to save wakeups. In that case:
+    /// If the thread will wake up within `writeDelay` anyway, fewer commands wake it:
     ///
-    /// - A new record wakes the thread only if its publisher waits for it to be synced.
-    /// - A completed sync wakes the thread only if a publisher waits for it, or if another sync is due.
+    /// - A new record wakes the thread only if the publisher is waiting for the record to be synced.
+    /// - A completed sync wakes the thread only if a publisher is waiting for that sync, or if another sync is due.
     private func wakeThreshold(until next: MonotonicTime, from now: MonotonicTime) -> DiskMailbox<LogCommand>.Urgency {
         guard next <= now + settings.writeDelay else { return .sometime }
         return syncAt <= now || awaitedThrough > notifiedDurable ? .soon : .sooner
@@ -280,7 +280,7 @@ struct LogLoop: ~Copyable {
     mutating func fail(_ error: StorageError) {
         guard !hasFailed else { return }
         hasFailed = true
-        // Stop compacting the log, because it has failed.
+        // The log has failed, so schedule no more compactions.
         compactAt = .distantFuture
         observer.notify(.failed(error))
     }

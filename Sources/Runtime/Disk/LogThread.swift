@@ -207,11 +207,11 @@ package final class LogThread: Sendable {
     /// Lets the log start to report and repair damage. Call it once the node is able to ask its peers for records.
     package func enableRepairs() { mailbox.put(.enableRepairs) }
 
-    /// Adds records that a peer returned for a damaged range.
+    /// Repairs a damaged part of the log with records from a peer.
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
-    /// Tells the log whether the peers could supply the records of a damaged range. If they could, the log writes those
-    /// records back to disk.
+    /// Tells the log the result of asking the peers for the records of a damaged range. If the peers have sent records,
+    /// the log writes them to disk.
     package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 
     /// Writes and syncs the queued records, closes the log and joins the threads. Pending reads fail.

@@ -59,7 +59,7 @@ struct ReadQueue {
 
     mutating func add(_ read: Read) { ready.append(read) }
 
-    /// Puts a read back in the queue after its disk access. The read goes first, because it has already waited its
+    /// Puts `read` back in the queue after its disk access. It goes to the front, because it has already waited its
     /// turn.
     mutating func resume(_ read: Read) { ready.prepend(read) }
 

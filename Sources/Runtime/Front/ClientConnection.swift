@@ -55,8 +55,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether the node holds back all output until the client's initial subscriptions are active. This includes the
-    /// upgrade response. Otherwise, the client would consider itself connected too early, and could miss messages.
+    /// Whether the node holds back all output, even the upgrade response, until the client's initial subscriptions are
+    /// active. Without this delay, the client would consider itself connected too early, and could miss messages.
     private(set) var isOutputHeld = false
 
     init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
@@ -194,7 +194,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     func channelWritabilityChanged(context: ChannelHandlerContext) { updateCongestion() }
 
-    /// Tells the broker if the connection has become congested, or has room again.
+    /// Notifies the broker when the connection becomes congested, and when it has room again.
     func updateCongestion() {
         guard let connection, stage == .open, transport?.isWritable == isCongested else { return }
         guard backlog == nil else { return resumeBacklog() }

@@ -21,9 +21,9 @@ package struct ClientInput<Request> {
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// A short pause in which the node reads from the socket but does not process the input. The node pauses if the
-        /// client has sent many ``NoOpMessages``, or if the client's next request must wait for earlier changes to
-        /// topics.
+        /// For a short time, the node does not process the client's input, although it keeps reading from the socket.
+        /// This happens if the client has sent many ``NoOpMessages``, or if its next request must wait for earlier
+        /// changes to topics.
         package static var rest: Self { Self(rawValue: 16) }
     }
 
@@ -68,8 +68,8 @@ package struct ClientInput<Request> {
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
     private var pauses: Pauses = []
-    /// Whether the connection is decoding input that it has just read. If so, more input may be waiting even when
-    /// `bytes` is empty.
+    /// Whether the connection is still decoding the data that it has just read from the socket. If so, some input may
+    /// be undecoded even though `bytes` is empty.
     private var isInRead = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
@@ -145,10 +145,11 @@ package struct ClientInput<Request> {
     /// Stores the action that closes the connection, so that it can run after the postponed requests.
     package mutating func postpone(close action: @escaping () -> Void) { close = action }
 
-    /// Returns unexecuted requests to the front of the queue.
+    /// Puts unexecuted requests back at the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 
-    /// Remembers how many bytes the client sent for the postponed requests. Does nothing if no requests are postponed.
+    /// Stores the size of the client messages that contained the postponed requests, in bytes. Does nothing if no
+    /// requests are postponed.
     package mutating func setContentBytes(_ count: Int) {
         if hasPostponedRequests { contentBytes = count }
     }
@@ -185,8 +186,8 @@ package struct ClientInput<Request> {
         hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
     }
 
-    /// Decides whether the connection needs a turn from the ``InputScheduler``. It needs one to continue postponed
-    /// work, or to end its session. If so, this method marks the connection as scheduled.
+    /// Marks the connection as scheduled if it needs a turn from the ``InputScheduler``. A connection needs a turn to
+    /// continue postponed work, or to end its session.
     ///
     /// - Returns: the number of bytes that wait to be processed, or nil if the connection must not be queued for a
     ///   turn.

@@ -17,8 +17,8 @@ struct DeliveryTurn {
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records. If the loop has delivered nothing for longer than `pause`, a new
-    /// turn begins, and the loop may again deliver for up to `length`.
+    /// Call this before delivering a group of records. It starts a new turn if the loop has delivered nothing for
+    /// longer than `pause`.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

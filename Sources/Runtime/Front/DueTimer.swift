@@ -1,6 +1,7 @@
 import NIOCore
 
-/// A connection's timer. Few connections need one, so it is a separate object: the others store only a nil reference.
+/// A connection's timer. Few connections need one, so it is a separate object. A connection without a timer stores only
+/// a nil reference.
 final class DueTimer {
     private let scheduled: Scheduled<Void>
 

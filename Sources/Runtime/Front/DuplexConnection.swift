@@ -63,15 +63,15 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Input
 
-    /// Decodes and processes the start of `bytes`, in one short step. Returns the number of processed bytes.
+    /// Decodes and processes only as many of the bytes as it can handle quickly. Returns the number of processed bytes.
     func decode(_ bytes: UnsafeRawBufferPointer) -> Int { preconditionFailure("subclasses must override this") }
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // Stop reading, because earlier input is still waiting. The node did not stop when that input was
-            // postponed, because it takes a system call to stop and another to resume.
+            // More input has arrived while earlier input is still waiting, so stop reading. Stopping any sooner would
+            // often be wasteful: it takes one system call to stop, and another to resume.
             return setReading(false)
         }
         var rest = bytes
@@ -179,8 +179,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits all postponed requests at once, followed by `requests`. To execute them, the event loop may first have
-    /// to deliver its whole backlog of records.
+    /// Submits all postponed requests at once, followed by `requests`. This can be slow, because the event loop may
+    /// have to deliver all its waiting records before it can execute the requests.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -259,7 +259,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             switch step {
             case .close(1000, _): break
             case .open, .requestOn:
-                // A branch must not open before an earlier one has ended, and its requests must wait until it is open.
+                // These steps open an additional session (a *branch*) or send a request on one. They must not overtake
+                // postponed steps, which may end an earlier branch or open this one.
                 if input.hasPostponedRequests { fallthrough }
             case .send, .sendBinary, .end, .close:
                 // Keep the order: if any earlier request of the client is postponed, postpone this step too.
@@ -304,8 +305,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             submit(&requests)
             writeReply(frame(.binary, bytes))
         case .close(1000, let reason):
-            // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may be
-            // postponed as usual, so close only after they have run.
+            // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may have
+            // to wait for their turn, so close the connection only after they have run.
             submitLast(&requests) { [unowned self] in close(code: 1000, reason) }
         case .close(let code, let reason):
             submitAll(&requests)
@@ -391,8 +392,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // This reply may release many MQTT packets that were waiting for it. So allow their requests to be
-            // postponed.
+            // Many MQTT packets may have been waiting for this reply, so there can be many requests now. Allow the
+            // connection to postpone them.
             submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }

@@ -20,8 +20,8 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the local sequence number of the last durable record. Also asks to be woken the next time that this
-    /// number increases.
+    /// Returns the local sequence number of the last durable record. Also requests that the loop be woken when this
+    /// number next increases.
     ///
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// request.

@@ -153,7 +153,7 @@ package struct MessageRate {
 
     package init(at now: MonotonicTime) { marks = (Mark(count: 0, time: now), Mark(count: 0, time: now)) }
 
-    /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
+    /// Starts a new measuring interval. The rate covers only this new interval and the previous one.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
     /// The client's rate in messages per second. A period shorter than one second is treated as a full second.

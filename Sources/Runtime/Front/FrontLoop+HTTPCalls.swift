@@ -78,7 +78,8 @@ final class PostponedRequests: ScheduledInput {
         loop.input.enqueue(self, waitingBytes: 0)
     }
 
-    /// Adds a request to the end of the queue. If the queue has already emptied, does nothing and returns false.
+    /// Adds a request to the end of the queue. If all earlier requests have already been submitted, does nothing and
+    /// returns false.
     func append(_ request: Request) -> Bool {
         guard !requests.isEmpty else { return false }
         requests.append((connection, request))

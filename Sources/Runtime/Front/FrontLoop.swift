@@ -10,7 +10,7 @@ import NIOCore
 ///
 /// The loop passes requests, records and answers to the shard. The shard returns *effects*, which describe the I/O to
 /// do, and the loop performs them in order. If an effect closes a connection or makes it congested, the loop tells the
-/// shard. Any new effects that result go to the end of the queue.
+/// shard. The shard may then return more effects, which the loop adds to the end of the queue.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -191,8 +191,8 @@ package final class FrontLoop {
         jobs.add(id, as: kind, of: connection, start: start)
     }
 
-    /// Submits all requests immediately. If a request depends on records that are still waiting for delivery, the event
-    /// loop may have to deliver all waiting records first.
+    /// Submits all requests immediately. This can take long: a request may depend on a record that the loop has not
+    /// delivered yet. The loop may then have to deliver all waiting records first.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
@@ -215,8 +215,8 @@ package final class FrontLoop {
     /// - The request changes a topic, and some loop is still applying earlier changes.
     ///
     /// - Parameters:
-    ///   - arrival: the log's last sequence number when the requests arrived. They do not wait for later records. Omit
-    ///     it for new requests. For a retry, pass the number that `postpone` received.
+    ///   - arrival: the log's last sequence number when the requests arrived. The requests do not wait for later
+    ///     records. Omit this parameter for new requests. For a retry, pass the number that `postpone` received.
     ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
@@ -227,16 +227,16 @@ package final class FrontLoop {
         let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
-        // now. This way, a client that waits for undelivered records spends its own turn on delivering them.
+        // now. So when a client's request must wait for a delivery, that delivery uses up this client's turn.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
     }
 
-    /// Passes the messages in the mailbox to the broker, because a request must see all messages that this node has
-    /// received. This is needed only while the loop is polling: in that mode, a new message normally does not wake the
-    /// loop.
+    /// Passes the messages in the mailbox to the broker, if the loop is polling. A polling loop normally does not wake
+    /// up for a new message, so messages may be waiting. Call this before running requests, which must see every
+    /// message that this node has received.
     ///
-    /// The resulting effects are queued, but not performed. Submit your requests first, and perform the effects
-    /// afterwards. Otherwise an effect could trigger new requests that overtake yours.
+    /// The resulting effects are only queued. Submit your requests first, and perform the effects afterwards. Otherwise
+    /// an effect could trigger new requests that overtake yours.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
@@ -271,8 +271,9 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // The loop is in the middle of performing an effect. The effects of this delivery would run only afterwards, so
-        // the time limit could not measure them. If there is a backlog, leave it to a later call.
+        // This call comes from inside an effect, so any new effects must wait until that effect has finished. The time
+        // limit below would not include the time that they take. So deliver only one step here, and nothing if there is
+        // a backlog.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -314,7 +315,8 @@ package final class FrontLoop {
     /// Runs `input` once the broker has delivered all records up to the local sequence number `sequence`. Inputs run in
     /// the order in which they were passed. See ``WaitingInputs``.
     ///
-    /// - Parameter bytes: the size of the data that `input` holds, unless another limit covers that data.
+    /// - Parameter bytes: the size of the data that `input` holds. It counts towards the byte limit of
+    ///   ``WaitingInputs``. Pass 0 if the data is already limited elsewhere.
     @inline(__always)
     private func afterDelivering(through sequence: UInt64, bytes: Int = 0, _ input: @escaping () -> Void) {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
@@ -555,7 +557,8 @@ package final class FrontLoop {
     }
 
     func sendingConfirmed() {
-        // Reports of lost messages may still be waiting. The broker must see them before it reports a success.
+        // Some reports of lost peer messages may still be queued. Pass them to the shard first, so that it does not
+        // tell a client that a lost message was sent.
         afterDelivering(through: 0) { [self] in
             shard.sendingConfirmed(into: &effects)
             executeEffects()
@@ -630,8 +633,8 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // This loop now has subscribers, so new messages should wake it again. But a message wakes the loop only if
-            // the mailbox was empty. So wake the loop now, to empty the mailbox.
+            // The loop now has subscribers, so stop polling and let new messages wake the loop. A message does that
+            // only if it arrives in an empty mailbox. So wake the loop once now, to make it empty its mailbox.
             polling.stop()
             port.wake()
         }
@@ -641,8 +644,8 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Lets the broker do the work that it deferred to give deliveries priority. Call it after all client output has
-    /// been written to the sockets.
+    /// Lets the broker do its deferred work, which had to wait for the deliveries. Call this method after all client
+    /// output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -665,8 +668,8 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due, but the loop must check its sockets first. A timer would fire before that check, so
-        // continue through `pause`, which waits for the check. Set `wakeUp.at` to zero so that `scheduleWakeUp` starts
+        // More work is already due, but the loop must check its sockets first. A timer would fire too early, so let
+        // `pause` run the work after the sockets are checked. Set `wakeUp.at` to zero so that `scheduleWakeUp` starts
         // no new timer in the meantime.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero

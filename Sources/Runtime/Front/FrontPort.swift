@@ -3,7 +3,7 @@ import Logging
 import Model
 import NIOCore
 
-/// Lets other threads call a loop. All calls run on the loop, in the order in which they were made.
+/// Lets other threads run code on an event loop. The calls run in the order in which they were made.
 package struct FrontPort: Sendable {
     /// The loop's index.
     let index: Int
@@ -11,9 +11,9 @@ package struct FrontPort: Sendable {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// The local sequence number up to which a majority of the replicas have this node's records on disk.
+    /// This node's records up to this local sequence number are on the disks of a majority of the replicas.
     let replicas = DurabilityGauge()
-    /// Limits the size of the messages from other loops that wait for this loop.
+    /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
@@ -98,8 +98,8 @@ package struct FrontPort: Sendable {
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
     ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
-    ///   - isClientGone: returns true after the client has disconnected. The remaining commands are then refused,
-    ///     unless one of them may change something.
+    ///   - isClientGone: returns true after the client has disconnected. If all remaining commands only read data, they
+    ///     are then refused.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
@@ -196,7 +196,7 @@ package struct FrontPort: Sendable {
     /// Whether the loop has webhooks to send right now.
     func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
 
-    /// Accepts clients again, after the node has stopped sending them to other nodes.
+    /// Undoes a drain (moving all clients to other nodes). The loop accepts clients again and resumes its queue groups.
     package func reopen() { run { $0.reopen() } }
 
     /// Returns a refusal if the principal may not perform the action.

@@ -46,8 +46,8 @@ package struct FrontSettings: Sendable {
     package struct AdmissionSettings: Sendable {
         /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
         package var connectionLimit = 100_000
-        /// How many connections over a connection limit are accepted just to send them an error response. Any further
-        /// connection is closed at once, without a response. Default 1,024.
+        /// When a connection limit is reached, the node still accepts this many extra connections, only to send them an
+        /// error response. Any further connection is closed at once, without a response. Default 1,024.
         package var connectionMargin = 1_024
         /// Maximum number of connections per address, or nil for no limit. Further upgrades are refused with 503.
         /// Default 10,000.

@@ -132,8 +132,8 @@ final class HTTPCall {
 }
 
 extension Command {
-    /// Whether the command only reads messages, topics or presence. Such a command can be dropped if its client has
-    /// disconnected.
+    /// Whether the command changes nothing, and only looks up messages, topics or presence. Such a command can be
+    /// dropped if its client has disconnected.
     fileprivate var isLookup: Bool {
         switch self {
         case .history, .numberedHistory, .row, .presence, .listTopics, .describeTopic, .topicPermission: true

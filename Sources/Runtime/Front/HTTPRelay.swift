@@ -44,8 +44,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var hasPendingRead = false
     /// Whether the relay is in the queue of the ``InputScheduler``.
     private var isScheduled = false
-    /// Whether the relay can now answer the upgrade request or invalid request that is waiting. The relay must first
-    /// write the responses to all earlier requests.
+    /// Whether the relay can now answer the waiting request, which is either an upgrade or invalid. Such a request
+    /// waits until the relay has written all earlier responses.
     private var isDecisionDue = false
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
@@ -53,8 +53,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     /// Maximum number of unanswered requests on a connection. Further requests stay buffered.
     ///
-    /// It is not enough to stop reading from the socket. When a client closes the connection, all of its unread input
-    /// arrives at once, and could start thousands of requests.
+    /// Pausing reads from the socket would not be enough. When a client closes the connection, all of its unread input
+    /// arrives despite the pause, and could start thousands of requests.
     private static let pipelineLimit = 16
     /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
     /// megabytes of input can arrive at once when a client closes its side of the connection.
@@ -122,7 +122,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the requests that have
-        // already arrived. If some are still postponed, `endTurn` calls `stopAcceptingRequests` later.
+        // already arrived. If the relay is still waiting for its turn to process them, `endTurn` calls
+        // `stopAcceptingRequests` later.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
@@ -296,8 +297,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.completeRead()
     }
 
-    /// Calls ``completeRead()`` after postponed input was processed. If the HTTP handlers asked for more data in the
-    /// meantime, also starts that read.
+    /// Resumes reading from the socket after postponed input was processed. Finishes the current read first. Then
+    /// starts another one if the HTTP handlers have asked for more data in the meantime.
     private func resumeReading() {
         completeRead()
         guard hasPendingRead, !isPaused, !isScheduled else { return }
@@ -339,8 +340,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         return UpgradeNegotiator(loop: loop, shared: shared, transport: .channel(context), isSecure: isSecure)
     }
 
-    /// Handles the waiting upgrade or invalid request once all earlier responses are written to the socket. A WebSocket
-    /// writes directly to the socket, so its frames could otherwise overtake those responses.
+    /// A WebSocket upgrade or an invalid request must wait until all earlier responses are written to the socket. This
+    /// method handles the request at that point. A WebSocket writes directly to the socket, so its frames could
+    /// otherwise overtake those responses.
     private func awaitEarlierResponses() {
         guard isWaiting, responses == requests, let context else { return }
         let written = context.eventLoop.makePromise(of: Void.self)
@@ -471,8 +473,8 @@ extension HTTPRelay: HTTPStreamTransport {
             }
         }
         guard isWaiting, responses == requests else { return }
-        // `awaitEarlierResponses` may shut down the HTTP handlers, but they are in the middle of a write. So call it
-        // after the write has returned.
+        // The HTTP handlers are in the middle of a write, and `awaitEarlierResponses` may shut them down. So let the
+        // write return first.
         context?.eventLoop.assumeIsolated().execute { self.awaitEarlierResponses() }
     }
 }

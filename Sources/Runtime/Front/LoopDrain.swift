@@ -15,7 +15,7 @@ final class LoopDrain {
     private let eventLoop: any EventLoop
     /// Whether the node is stopping or is leaving the cluster.
     private var isNodeDraining = false
-    /// The timers that send clients to other nodes during an operator drain; nil if there is no operator drain.
+    /// The timers that move clients to other nodes during an ``OperatorDrain``; nil at all other times.
     private var operatorMoves: [Scheduled<Void>]?
 
     init(on eventLoop: any EventLoop) {
@@ -35,7 +35,7 @@ final class LoopDrain {
         _ = scheduleMoves(of: clients, within: window, nodes: nodes)
     }
 
-    /// Accepts clients again, unless an operator has also told the node to move its clients away.
+    /// Ends the node drain. The loop accepts clients again, unless an operator drain is in progress.
     func endNodeDrain() { isNodeDraining = false }
 
     /// Moves the clients to other nodes, like ``startNodeDrain(of:within:nodes:)``. But admin consoles stay connected,
@@ -45,7 +45,8 @@ final class LoopDrain {
         operatorMoves = scheduleMoves(of: clients.filter { !$0.isConsole }, within: window, nodes: nodes)
     }
 
-    /// Stops the moves that an operator has started. Clients that are still connected to this node stay here.
+    /// Stops moving clients to other nodes, if an operator had asked for that. Clients that are still connected stay
+    /// here.
     func cancelOperatorDrain() {
         for move in operatorMoves ?? [] { move.cancel() }
         operatorMoves = nil

@@ -16,8 +16,8 @@ struct PresenceInbox {
 
     /// How many presence notifications the event loop sends before it pauses to check its sockets.
     private static let portion = 4_096
-    /// If this many items are waiting, the loop stops reading its sockets between batches of notices. This keeps its
-    /// clients from adding more items.
+    /// When this many items are waiting, the loop no longer pauses to read its sockets. Its clients then cannot add
+    /// more items.
     private static let limit = 100_000
 
     private var items = Deque<Item>()
@@ -31,8 +31,8 @@ struct PresenceInbox {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Counts the notifications that an item has caused. Returns true if the event loop must now pause to check its
-    /// sockets. Returns false if it can continue, or has already paused.
+    /// Counts the notices that an item has caused. Returns true if the caller must now begin a pause, in which the
+    /// event loop checks its sockets. Returns true only once for each pause.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

@@ -8,7 +8,8 @@ struct ServiceQueues {
     private static let readLimit = 256
     /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
     private static let lookupLimit = 32
-    /// No log read starts while the pages that wait for the loop hold more than this many bytes: 16 MiB.
+    /// 16 MiB. Pages that were read from the log wait until the loop handles them. While their total size is above this
+    /// limit, no new log read starts.
     private static let waitingPageLimit = 16 << 20
 
     enum Kind {
@@ -41,7 +42,8 @@ struct ServiceQueues {
         }
     }
 
-    /// Counts a page that was read from the log, until ``pageProcessed(bytes:)`` is called.
+    /// Call this when a page has been read from the log. Its bytes count as waiting until ``pageProcessed(bytes:)`` is
+    /// called. New log reads are paused while too many bytes are waiting.
     mutating func pageArrived(bytes: Int) { waitingPageBytes += bytes }
 
     mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }

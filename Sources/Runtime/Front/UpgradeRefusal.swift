@@ -67,8 +67,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The error to send to the client; nil if the caller must choose the error. For example, `authentication` can
-    /// stand for several different errors.
+    /// The error to send to the client. Nil if several errors are possible, as for `.authentication`; the caller then
+    /// chooses one.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

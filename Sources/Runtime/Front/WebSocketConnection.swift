@@ -47,8 +47,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // Treat buffered input as a sign of life too, although it arrived earlier. The client may already have sent a
-        // pong that is further back in the buffer.
+        // This input may have waited in a buffer, but it still counts as a sign of life. The client's pong may be in
+        // the part of the buffer that is not decoded yet.
         unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {

@@ -1,6 +1,6 @@
 /// The methods that each path supports, for the `Allow` header of a 405 response (RFC 9110 §15.5.6).
 enum HTTPPaths {
-    /// The value of `Allow`; nil if the path does not exist.
+    /// Returns the methods that a path supports, such as "GET, POST"; nil if the path does not exist.
     static func methods(at path: String) -> String? {
         switch path {
         case "/api/v1/auth/login", "/api/v1/auth/refresh", "/api/v1/query", "/action/world/publish_to_topic": "POST"

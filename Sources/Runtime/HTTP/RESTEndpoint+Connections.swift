@@ -27,7 +27,7 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // End the response here if the search stopped early, because the page is full or the search has examined
+            // If the search stopped early, end the response here. Either the page is full, or the search has examined
             // too many connections. The client can request the rest, starting at `next`.
             if !isOver { break }
         }

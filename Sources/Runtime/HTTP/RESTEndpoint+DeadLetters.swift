@@ -5,8 +5,8 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `POST /api/v1/dead-letters/{topic}`: republishes dead letters to their original topic. Requires the right to read
-/// the dead letters and to publish to the original topic.
+/// `POST /api/v1/dead-letters/{topic}`: republishes dead letters to their original topic. The caller needs two rights:
+/// reading the dead letters, and publishing to the original topic.
 extension RESTEndpoint {
     /// How many dead letters are republished and synced to disk in one batch. The value stays well below the limit on
     /// pending requests per session.

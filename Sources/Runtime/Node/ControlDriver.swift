@@ -17,7 +17,8 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func restore(_ records: [Record])
     /// Tells the log the result of asking the peers for the records of a damaged range.
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
-    /// Acknowledges all messages up to this local sequence number whose publishers are waiting for a `replicated` ack.
+    /// Reports that the records up to this local sequence number are replicated. Publishers that are waiting for a
+    /// `replicated` ack for these records now get it.
     func reportReplicated(through sequence: UInt64)
     /// Passes presence events to every client event loop: a user joined, left, changed state, or started or stopped
     /// typing.

@@ -34,12 +34,11 @@ final class LogMonitor: LogObserver {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // Wake the control plane if a publisher is waiting for a `replicated` ack.
+            // Wake the control plane if a publisher is waiting for a `replicated` ack. If a publisher starts to wait
+            // later, the publisher's event loop wakes the control plane instead.
             //
-            // Checking `isAwaited` is not enough. It is false if a client first sent a message without asking for an
-            // ack, and asked for one only in a retry.
-            //
-            // If a publisher starts to wait later, its event loop wakes the control plane.
+            // `isAwaited` would be the wrong test here. A client can send a message without asking for an ack, and then
+            // retry it and ask for one. The client is then waiting, although `isAwaited` is false.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

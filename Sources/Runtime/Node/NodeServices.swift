@@ -1,8 +1,8 @@
 import Broker
 import Model
 
-/// What the client-facing server (``Front``) needs from the rest of the node. No call blocks; replies may arrive on any
-/// thread.
+/// What the client-facing server (``Front``) needs from the rest of the node. The methods never block. Replies may
+/// arrive on any thread.
 package protocol NodeServices: Sendable {
     var identity: NodeIdentity { get }
 

@@ -18,7 +18,7 @@ struct Reload: Sendable {
     let users: InUse<UserFile>
     let logger: Logger
 
-    /// The settings that can change without a restart, in addition to roles.
+    /// The settings that can change without a restart. Roles can also change, but are not listed here.
     static let reloadable: Set<SettingKey> = [
         .tlsCertificateFile, .tlsKeyFile, .tlsClientCAFile, .tlsClientAuth, .tlsMinVersion, .authSecretFile,
         .authKeyFiles, .usersFile, .anonymous, .tokenRole, .tokenAudience, .tokenIssuer, .origins, .hosts, .loginHours,

@@ -38,7 +38,8 @@ package final class SharedLedger: Sendable {
     /// If this is false, no event loop has a backlog of topic changes. The loops check for a backlog on every request,
     /// so this flag is atomic and they can read it without the lock.
     private let mayHaveTopicChangeBacklog = Atomic(false)
-    /// A copy of ``LoopMailboxes/isFullForPeers``. Replication reads it for every frame, so it needs no lock.
+    /// A copy of ``LoopMailboxes/isFullForPeers``. Replication checks this flag for every frame. The copy is atomic, so
+    /// the check needs no lock.
     let isFullForPeers = Atomic(false)
 
     private struct State {

@@ -51,7 +51,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private var workerState = WorkerReport.State.running
     private var rows: [QueryRow] = []
     private var bytes = 0
-    /// The bytes reserved for large rows: `collected` for those not yet sent, and `sent` for those in the last chunk.
+    /// The bytes reserved for large rows. `collected` is for the rows that have not been sent yet, and `sent` is for
+    /// the rows in the last chunk.
     private var largeRowMemory = (collected: 0, sent: 0)
     /// The size of all column names as JSON. Some protocols repeat the names in every row.
     private lazy var nameBytes = execution?.shape?.nameBytes ?? 0
@@ -88,7 +89,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// Returns the limits on time and bytes to report in the query's statistics.
+    /// Returns the time limit and the byte limit that appear in the query's statistics.
     ///
     /// - If the client has set no limit, the node's limit is reported.
     /// - Otherwise, a normal query reports the lower of the two limits.
@@ -246,8 +247,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.rows += 1
     }
 
-    /// Reserves memory for a large row until the client has read it. Reserves twice the size of the row's JSON, because
-    /// the event loop holds two copies: the text and the frame.
+    /// Reserves memory for a large row until the client has read it. The amount is twice the size of the row's JSON,
+    /// because the event loop holds two copies: the text and the frame.
     private func reserveIfLarge(_ row: QueryRow, _ size: Int) throws(QueryStop) {
         guard nameBytes + size * QueryValue.longestEscape > Self.largeRowBytes else { return }
         let jsonSize = row.values.reduce(nameBytes) { $0 + $1.jsonSize }
@@ -366,7 +367,7 @@ extension ResultShape {
 }
 
 extension QueryValue {
-    /// The size of a control character in JSON, such as `\u0001`.
+    /// The size of an escaped control character in JSON, such as `\u0001`.
     fileprivate static let longestEscape = 6
 
     /// The approximate size of the value as JSON, in bytes.

@@ -47,8 +47,8 @@ final class QueryThreads: Sendable {
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
 /// A query needs a *turn* (a time slice) to run. It can give up its turn only at certain points: when its worker
-/// process sends a report, and after each MiB of messages read. If it takes too long to reach such a point, the next
-/// query starts anyway.
+/// process sends a report, and after it has read each MiB of messages. If the running query does not reach such a point
+/// in time, the next query starts anyway.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)

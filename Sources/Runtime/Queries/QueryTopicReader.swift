@@ -76,7 +76,8 @@ final class QueryTopicReader {
         }
     }
 
-    /// Adds a message to the batch, unless it is hidden. Returns false if the message is no longer at this location.
+    /// Adds a message to the batch, unless it is a deleted row or a row that the user may not see. Returns false if the
+    /// message is no longer at this location.
     private func append(
         _ location: MessageLocation, of page: SurveyPage, to batch: inout MessageBatch.Writer,
         using reader: inout MessageReader

@@ -236,9 +236,8 @@ extension ResultShape {
     private static let takenLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // A column's `taken` set holds the field names that earlier columns already use. So the set only grows from column
-    // to column, and it is enough to encode the added names. Names are added at most once per topic. Key columns do not
-    // use the set.
+    // Each column's `taken` set holds the field names that earlier columns already use. To save space, encode only the
+    // names that each column adds to the set. Key columns do not use the set.
     fileprivate func encode(into writer: inout ByteWriter) {
         var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in

@@ -80,7 +80,7 @@ final class ScheduleRunner: Sendable {
         return Scheduler.Firing(schedule: schedule, due: firing.due)
     }
 
-    /// What a run needs to know about its schedule's action.
+    /// The information that is needed to run a schedule's action.
     private struct Plan {
         /// The topics that the action reads or publishes to, without duplicates.
         var topics: [String] = []

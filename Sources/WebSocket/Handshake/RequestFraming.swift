@@ -8,7 +8,7 @@ package struct RequestFraming: Sendable {
     package enum Step: Equatable, Sendable {
         /// A complete request head (request line and headers) of `count` bytes. The body or the next request follows.
         case head(RequestHead, count: Int)
-        /// The number of bytes that belong to a body, or to an empty line between two requests.
+        /// The next bytes belong to a body, or to an empty line between two requests. The value is the number of bytes.
         case pass(Int)
         /// The next bytes are trailers, which are header lines after the last chunk of a body. The value is the number
         /// of bytes.

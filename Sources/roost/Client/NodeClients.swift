@@ -1,6 +1,6 @@
 import JSON
 
-/// Selects the nodes that a command queries over REST.
+/// Selects the nodes to which a command sends its REST requests.
 enum NodeClients {
     /// Returns the REST clients to query.
     ///

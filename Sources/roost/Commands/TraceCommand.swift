@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // Reaching a node is the normal case, so print only the failures.
+    // A message normally arrives at every node, so do not print this event.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

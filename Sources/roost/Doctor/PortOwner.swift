@@ -2,7 +2,7 @@ import CEpoll
 import Glibc
 import Model
 
-/// Whether a port is free for the node. If it is taken, also says which process uses it (see `proc_pid_net(5)`).
+/// Whether a port is free for the node and, if not, which process uses the port (see `proc_pid_net(5)`).
 enum PortState: Sendable {
     case free
     /// The port is in use. The owner is nil if the system does not identify the process.

@@ -21,8 +21,8 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the last change that is covered by the latest comparison with the table's topic.
-    /// The feed does not need to publish changes up to this number.
+    /// For each table, the number of the newest change at the time when the feed last compared the table with its
+    /// topic. The comparison has already published the changes up to this number, so the feed skips them.
     private var comparedThrough: [String: Int64] = [:]
     /// For each row, the sequence number up to which its changes are already published.
     ///

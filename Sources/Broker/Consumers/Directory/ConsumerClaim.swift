@@ -32,7 +32,8 @@ struct ConsumerClaim {
         startTime = turn.now.monotonic
     }
 
-    /// Asks the reachable nodes that were not asked yet, and stops waiting for the unreachable ones.
+    /// Requests the consumer's record from each reachable node that has not been asked yet. Stops waiting for
+    /// unreachable nodes.
     mutating func ask(_ peers: Peers, about key: ConsumerKey, _ turn: inout Turn) {
         let open = peers.runs.filter {
             $0.node != inquiry.origin.node && peers.reaches($0.node) && !answered.contains($0.node)

@@ -1,22 +1,23 @@
 import Model
 
-/// Assigns each consumer to a connection. The directory also stores each consumer's saved state (its *record*), and
-/// publishes its MQTT will message. It runs on one event loop of each node.
+/// Decides which connection holds each consumer. The directory also stores each consumer's saved state (its *record*),
+/// and publishes the will messages of MQTT clients. The directory runs on one event loop of each node.
 ///
 /// To open a consumer, node A asks all reachable nodes for the consumer's record (``ConsumerClaim``). If a connection
-/// on node B holds the consumer, node B first takes it away from that connection. Then B answers with the up-to-date
-/// record.
+/// on node B holds the consumer, node B first takes the consumer away from that connection. Then B answers with the
+/// up-to-date record.
 ///
-/// If a client lacks the rights to open an existing consumer (``ConsumerRights``), it gets no error. Instead, it gets a
-/// separate consumer. This lets an MQTT client keep its client id after it has lost some rights.
+/// A client may lack the rights to open an existing consumer (``ConsumerRights``). This is not an error: the directory
+/// gives the client a separate consumer instead. So an MQTT client can keep its client id after it has lost some
+/// rights.
 package struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// Opening a consumer raises its record's version number (*term*) by at least this amount. Cleaning up after a
-    /// disconnected consumer raises the term by at most 1. The highest term wins. So if both happen at once, the
-    /// consumer stays open.
+    /// A consumer's record has a version number, the *term*. In a conflict, the highest term wins. Opening the consumer
+    /// raises the term by at least `termStep`. The cleanup after a disconnect raises it by at most 1. So if both happen
+    /// at once, the consumer stays open.
     private static let termStep: UInt64 = 256
     /// The maximum number of waiting inquiries (questions from other nodes) about one consumer. Further inquiries are
     /// rejected at once.
@@ -46,7 +47,8 @@ package struct ConsumerDirectory {
     /// saves cannot keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// Pending writes. When a write is replicated, the consumer's holder must be notified.
+    /// The writes made since the last call of `drainWrites`. Each names the holder to notify once the write is
+    /// replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
@@ -86,7 +88,7 @@ package struct ConsumerDirectory {
 
     // MARK: The table
 
-    /// Reads the table from the log. No consumer is opened until that is done.
+    /// Reads the table of saved consumers from the log. No consumer is opened until that is done.
     package mutating func load(_ topics: Topics, _ turn: inout Turn) {
         reviews.postponeTakeovers(until: turn.now.monotonic + settings.groups.firstTakeover)
         loader = ConsumerTableLoader(settings: settings)
@@ -115,8 +117,8 @@ package struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // The merge may have written a row. The shard checks for such writes whenever one of the directory's timers
-        // fires, so start a short timer.
+        // `table.merge` may have written a row, which the shard must then deliver. The shard delivers the directory's
+        // writes after each of the directory's timers, so start a short timer.
         reviews.wakeSoon(&turn)
     }
 
@@ -128,8 +130,9 @@ package struct ConsumerDirectory {
     /// Updates a consumer's record after its connection has gained rights. If the connection has lost any right, the
     /// record stays unchanged, because the consumer's subscriptions may need that right.
     ///
-    /// Does nothing if the key comes from ``ConsumerRights/separateKey(for:)``. Such a key stands for one fixed set of
-    /// rights. If the record required more, other clients with that set would be locked out.
+    /// Does nothing for a separate consumer (see ``ConsumerRights/separateKey(for:)``). A separate consumer is meant
+    /// for clients with one exact set of rights. If its record required more rights, those clients could no longer open
+    /// it.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -142,9 +145,10 @@ package struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether the client must be redirected from the consumer `key` to a separate consumer (see
-    /// `ConsumerRights.separateKey(for:)`). True if the client lacks the rights to open `record`, or if the separate
-    /// consumer already exists.
+    /// Whether the client must use another consumer instead of `key`.
+    ///
+    /// A client that lacks the rights to open `record` gets a separate consumer (see
+    /// `ConsumerRights.separateKey(for:)`). If that separate consumer already exists, the client always goes there.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {
@@ -190,8 +194,7 @@ package struct ConsumerDirectory {
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // If the request will be redirected to another consumer, do not charge the budget now. That happens after the
-        // redirect.
+        // If the request will be redirected to another consumer, the user is charged after the redirect, not now.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -287,8 +290,9 @@ package struct ConsumerDirectory {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
-        // A node that has just started does not know all live nodes yet. It may think that a consumer is abandoned, and
-        // ask to clean it up. Refuse if the consumer is open here, or if the process that wrote its record still runs.
+        // A node that has just started does not know all live nodes yet. So it may wrongly ask to clean up a consumer
+        // as abandoned. Refuse if the consumer is open here, or if the process that wrote the consumer's record is
+        // still running.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit

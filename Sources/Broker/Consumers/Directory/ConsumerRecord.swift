@@ -22,8 +22,8 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Decides which of a consumer's records is the newest. `term` increases each time a connection opens the consumer,
-    /// so a late write from an earlier connection has no effect.
+    /// Decides which of a consumer's records is the newest. Each time a connection opens the consumer, `term`
+    /// increases. So if an earlier connection writes a record late, that record has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -65,7 +65,7 @@ package struct ConsumerRecord: Sendable {
     /// The approximate size in bytes.
     var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
 
-    /// Records that no connection holds the consumer any more.
+    /// Notes that no connection holds the consumer any more.
     mutating func release(at time: WallTime) {
         if status == .held { (status, since) = (.released, time) }
     }

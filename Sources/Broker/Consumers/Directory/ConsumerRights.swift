@@ -83,8 +83,8 @@ extension ConsumerRights {
 // MARK: Comparing
 
 extension TopicNarrowing {
-    /// The filters of the topics on which a token's `topics` claim allows an action. The action must be `read`, `write`
-    /// or `consume`.
+    /// The topic filters that a token's `topics` claim allows for an action. The action must be `read`, `write` or
+    /// `consume`.
     fileprivate func filters(for action: AccessAction) -> [TopicFilter] {
         action == .read ? read : action == .write ? write : consume + write
     }

@@ -99,8 +99,8 @@ struct ConsumerTable {
         return false
     }
 
-    /// Returns this node's row for a consumer. A crash can leave two such rows. In that case, returns the older one,
-    /// which should be overwritten or cleared first.
+    /// Returns this node's row for a consumer. A crash can leave two such rows. In that case, returns the older row, so
+    /// that the caller overwrites or clears it before the newer one.
     private func ownRow(of key: ConsumerKey) -> String? {
         records[key]?.filter { $0.key.hasPrefix(ownPrefix) }.min { $0.value.version < $1.value.version }?.key
     }

@@ -1,7 +1,7 @@
 import Model
 
-/// The consumers that may need to be cleaned up. The directory checks them now or at a later time. A failed node can
-/// leave many consumers behind, so the checks are spread over several iterations of the event loop.
+/// The consumers that the directory must check, because they may need to be cleaned up. A failed node can leave many
+/// consumers behind, so the checks are spread over several iterations of the event loop.
 package struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)

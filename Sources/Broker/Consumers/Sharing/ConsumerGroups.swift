@@ -75,8 +75,8 @@ struct ConsumerGroups {
 
 /// A group of consumers that subscribe to the same filter and divide its messages among themselves.
 ///
-/// The group's *dispatcher* reads the messages and hands them to the members. It runs on the event loop of the oldest
-/// member. The dispatcher is itself a consumer, but has no connection. Like other stored consumers, it saves its
+/// The group's *dispatcher* reads the messages and hands them to the members. The dispatcher is itself a consumer, but
+/// has no connection. It runs on the event loop of the oldest member. Like other stored consumers, it saves its
 /// progress and can move between nodes.
 struct ConsumerGroup {
     private let key: ConsumerKey
@@ -85,12 +85,13 @@ struct ConsumerGroup {
     /// Balances messages across the members. Members on this node get no preference over those on other nodes.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The topics whose messages are waiting because the members are busy. The key is a member's
-    /// ``SharingMember/rights``, and the value lists the waiting topics that such a member may consume. A topic can
-    /// appear under several keys.
+    /// The topics whose messages are waiting because the members are busy. Members with the same permissions share one
+    /// list, which holds the waiting topics that they may consume. The key is the hash of those permissions
+    /// (``SharingMember/rights``). A topic can be in several lists.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The waiting topics that a timer retries. ``waiting`` lists a topic under at most ``awaitedRights`` keys. Without
-    /// the timer, the group might not notice when a member with another key has room for the topic's messages.
+    /// The waiting topics that are also retried on a timer. A topic can be in at most ``awaitedRights`` of the lists in
+    /// ``waiting``, so it may be missing from the list for some member. Without the timer, the group might not notice
+    /// that this member has room for the topic's messages.
     private var polled = ArrivalList<TopicName>()
     /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
@@ -233,8 +234,8 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Finds topics whose messages were waiting for a member with room, and can now be delivered. Removes these topics
-    /// from `waiting` and returns them. Each call picks at most one topic for each set of member rights.
+    /// Finds waiting topics for which a member now has room. Removes them from `waiting` and returns them. One call
+    /// takes at most one topic from each list in `waiting`.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

@@ -20,8 +20,8 @@ package struct GroupInbox {
         case dropped
     }
 
-    /// The maximum number of messages in the inbox. A half-full inbox accepts no more messages for members. The other
-    /// half is reserved for the members' answers.
+    /// The maximum number of messages in the inbox. Once the inbox is half full, it declines deliveries to members. The
+    /// remaining space is reserved for the members' answers.
     private let countLimit: Int
     /// When the payloads in the inbox reach this many bytes, the inbox accepts no more messages for members.
     private let byteLimit: Int
@@ -57,8 +57,8 @@ package struct GroupInbox {
         return message
     }
 
-    /// Counts a processed message. Returns true if the loop must now pause. In that case, the caller must call
-    /// ``endPause()`` later.
+    /// Counts a processed message. Returns true if the inbox now pauses, so that the loop can do other work. In that
+    /// case, the caller must call ``endPause()`` later.
     package mutating func count(isTurnOver: Bool) -> Bool {
         countSincePause += 1
         isPaused = isTurnOver || countSincePause >= portion

@@ -1,7 +1,7 @@
 /// Tracks, per user, the memory that consumer groups use on one event loop.
 ///
 /// Each group is charged to one of its users. When that user reaches a limit, the charge moves to another user in the
-/// group. This keeps one user's limit from slowing down the others.
+/// group. This way, one user's limit does not slow down the whole group.
 struct GroupMemory {
     /// Amounts of memory, in bytes.
     struct Usage: AdditiveArithmetic {
@@ -35,8 +35,8 @@ struct GroupMemory {
     /// The memory of all users together.
     var total: Usage { users.values.reduce(.zero, +) }
 
-    /// Chooses which user's memory limit a dispatcher counts against. Picks the user in `candidates` who has the most
-    /// room left, or nobody if `candidates` is empty.
+    /// Charges a dispatcher's memory to the user in `candidates` who has the most room left. If `candidates` is empty,
+    /// nobody is charged.
     mutating func assign(_ id: ConsumerID, toOneOf candidates: [String], limit: Usage) {
         let usage = remove(id)
         func rank(_ user: String) -> (Int, Int, String) {
@@ -64,17 +64,17 @@ struct GroupMemory {
 
     func hasRoomForPositions(_ user: String, limit: Usage) -> Bool { users[user]?.positions ?? 0 < limit.positions }
 
-    /// Whether the messages of this dispatcher's user take more memory than `limit` allows. If so, the dispatcher must
-    /// remove its messages from memory.
+    /// Whether the user who is charged for this dispatcher has exceeded the memory limit for messages. If so, the
+    /// dispatcher must unload the messages that it holds.
     func exceedsMessages(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let user = dispatchers[id]?.user else { return false }
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close because its user has reached the memory limit for storing read positions.
+    /// Whether a dispatcher must close because the read positions of its user's dispatchers take too much memory.
     ///
-    /// Only the user's other dispatchers count. If this one counted too, closing it could bring the user below the
-    /// limit, and it would reopen at once.
+    /// This dispatcher's own positions are left out of the total. Otherwise, closing the dispatcher could bring the
+    /// total below the limit, and the dispatcher would reopen at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

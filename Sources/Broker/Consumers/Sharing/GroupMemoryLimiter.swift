@@ -27,8 +27,8 @@ final class GroupMemoryLimiter {
         return group.counts.userNames
     }
 
-    /// Chooses which user's limit a consumer group's memory counts against. `dispatcher` is the consumer that hands out
-    /// the group's messages.
+    /// Chooses the user who is charged for a consumer group's memory. `dispatcher` is the consumer that hands out the
+    /// group's messages.
     func assignMemory(of dispatcher: Consumer) {
         let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
         consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
@@ -53,8 +53,8 @@ final class GroupMemoryLimiter {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Whether a group that was closed to save memory must stay closed. The group stays closed until one of its users
-    /// has room for more read positions.
+    /// Whether a group that was closed to save memory must stay closed. Each user has a memory limit for cursors. The
+    /// group stays closed until one of the users in the group has room for more cursors.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
         let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)

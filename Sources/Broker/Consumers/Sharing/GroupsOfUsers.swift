@@ -21,7 +21,7 @@ struct GroupsOfUsers {
             (levels, isExact) = (filter.text.topicLevels.map(\.hashValue), filter.exact != nil)
         }
 
-        /// Whether a topic can match both filters.
+        /// Whether some topic name could match both this filter and `other`.
         func overlaps(_ other: Pattern) -> Bool {
             let (one, rest) = (Self.one, Self.rest)
             for (left, right) in zip(levels, other.levels) {
@@ -33,8 +33,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Estimates how many of `patterns` can match a single topic, if that topic also matches `self`. The estimate
-        /// may be too high, but is never too low.
+        /// Considers the topics that match `self`, and estimates the largest number of `patterns` that match any one of
+        /// them. The estimate may be too high, but is never too low.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -52,8 +52,8 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // The new group may also push one of the user's wildcard groups over the limit on overlapping groups. Check
-        // those too, or their members could not rejoin after reconnecting.
+        // Also check the user's existing wildcard groups. With the new group, one of them may overlap too many groups.
+        // Its members could then not rejoin after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

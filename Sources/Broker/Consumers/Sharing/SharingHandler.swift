@@ -99,8 +99,8 @@ final class SharingHandler {
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
             let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
-            // The message may belong to a newer topic with the same name, which this loop does not know yet. In that
-            // case, the line above checked the permissions of the wrong topic.
+            // The message may belong to a newer topic with the same name, which this loop does not know yet. Refuse
+            // such a message, because `consumeRefusal` has checked the permissions of the old topic.
             context.topics[topic].definition.generation >= message.generation,
             // Limit the number of messages assigned to this member. The group assigns an unacknowledged message again
             // after each timeout, so copies would pile up in a member that has stopped acknowledging.

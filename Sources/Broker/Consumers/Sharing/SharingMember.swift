@@ -12,8 +12,8 @@ struct SharingMember {
     let principal: Principal
     /// When the member joined. The presence entry carries this time.
     var since = WallTime(milliseconds: 0)
-    /// A hash of ``principal``, computed when the member is decoded. Members with the same hash may consume the same
-    /// topics.
+    /// A hash of ``principal``, computed when the member is decoded. Members with the same hash are allowed to consume
+    /// the same topics.
     var rights = 0
 
     /// The member, encoded as the state of its presence entry.

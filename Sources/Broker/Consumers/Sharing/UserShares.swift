@@ -5,12 +5,13 @@
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
-    /// The minimum share of each user. A user with fewer deliveries and fewer bytes than this always gets another
-    /// delivery, even if the group has reached its total limit.
+    /// What each user may have even if the group has reached its total limit. A user who is below both of these numbers
+    /// can always get another delivery.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
-    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics. So one user
-    /// may fill only half of the space that the other users leave in the group's window.
+    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics, so one user
+    /// must not use up the group's limit. Each user may take at most half of the deliveries that the others have left
+    /// free, and at most half of the group's bytes.
     private let isWildcard: Bool
     private var users: [String: Share] = [:]
     private(set) var count = 0

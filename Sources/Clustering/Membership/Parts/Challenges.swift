@@ -58,8 +58,8 @@ package struct Challenges: Sendable {
                 pingsLeft: settings.challengePings, nextAt: now))
     }
 
-    /// Advances all node id conflicts and returns the steps that are now due. Drops a conflict if the current owner of
-    /// the id is no longer considered alive.
+    /// Returns the steps that are now due in all conflicts. Drops a conflict if the current owner of the node id is no
+    /// longer considered alive.
     package mutating func advance(to now: MonotonicTime, members: MemberList) -> [Step] {
         var steps: [Step] = []
         for index in challenges.indices.reversed() where challenges[index].nextAt <= now {

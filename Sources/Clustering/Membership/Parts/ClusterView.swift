@@ -64,8 +64,8 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Sets this node's state, and raises the version of its record to `incarnation` + 1. The new record overrides all
-    /// gossip about this node up to version `incarnation`.
+    /// Sets this node's state, and raises the version of its member record to `incarnation` + 1. The new record
+    /// overrides all gossip about this node that has version `incarnation` or lower.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)

@@ -11,7 +11,7 @@ package struct PeriodicTask: Sendable {
         nextAt = first
     }
 
-    /// Returns whether the task is due. If so, schedules it again.
+    /// Returns whether the task is due. If so, the next run will be due after `interval`.
     package mutating func startIfDue(at now: MonotonicTime) -> Bool {
         guard nextAt <= now else { return false }
         nextAt = now + interval

@@ -49,8 +49,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have just reached `nackAt` without an answer. For each of them, the caller must tell the
-    /// member that requested the ping. Also discards the pings that have reached `endsAt`.
+    /// Returns the pings that have just reached `nackAt` without an answer. The caller must report each failure to the
+    /// member that asked for the ping. Also discards the pings that have reached `endsAt`.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

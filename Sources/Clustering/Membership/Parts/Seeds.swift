@@ -10,9 +10,10 @@ package struct Seeds: Sendable {
         let hostPort: HostPort
         /// The node that last answered at this address.
         var met: NodeID?
-        /// When to try again to contact this seed address. Ignored while a living node is known there.
+        /// When to contact this seed address again. Ignored while a node at this address is known to be alive.
         var nextAt: MonotonicTime
-        /// How long to wait before retrying if the next hello gets no answer.
+        /// How long to wait after the next attempt to contact this seed. The pause doubles with each attempt, up to a
+        /// limit.
         var pause: Duration
     }
 
@@ -48,8 +49,8 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
-    /// Whether a seed address may belong to an unknown node. This node is known, and so is every node in `members`,
-    /// even a dead one.
+    /// Whether any seed address may belong to a node that is neither the local node nor in `members`. Dead members
+    /// count as members here.
     package func hasUnknown(members: MemberList) -> Bool {
         seeds.contains { seed in
             guard let met = seed.met else { return !members.members.contains { $0.gossip == seed.hostPort } }

@@ -58,8 +58,8 @@ package struct Suspicions: Sendable {
     }
 }
 
-/// The timer of a suspected member. If the member does not refute the suspicion before the timer expires, it is
-/// declared dead.
+/// The timer of a suspected member. The member is declared dead unless it refutes the suspicion before the timer
+/// expires.
 ///
 /// The timeout starts long and shrinks each time another member confirms the suspicion (Lifeguard §4.2). With C
 /// confirmations received and K expected, the timeout is max(minimum, maximum − (maximum − minimum) × log(C + 1) /

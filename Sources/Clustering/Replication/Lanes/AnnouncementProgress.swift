@@ -70,8 +70,8 @@ package struct AnnouncementProgress {
         case .all: break
         case nil: owedInterest = .change(base: change.base, added: change.added, removed: change.removed)
         case .change(let base, var added, var removed):
-            // Release the stored sets first. The local variables then hold the only reference, so changing them makes
-            // no copy.
+            // Clear `owedInterest` first, so that `added` and `removed` hold the only references to their sets. Swift
+            // can then change the sets without copying them.
             owedInterest = nil
             for filter in change.removed where added.remove(filter) == nil { removed.insert(filter) }
             for filter in change.added where removed.remove(filter) == nil { added.insert(filter) }
@@ -79,8 +79,8 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Resends this node's subscription filters or presence list in full if the peer has lost its copy. That happens,
-    /// for example, when the peer has considered this node dead.
+    /// Checks whether the peer has lost its copy of this node's subscription filters or presence list. If so, sends the
+    /// whole list again. A peer loses its copy when it considers this node dead, for example.
     ///
     /// - Parameters:
     ///   - interest: the version of the peer's copy of the filters; 0 if it has none.
@@ -167,9 +167,9 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The version that the sender's presence list has after this item; nil for items that are not about presence.
+    /// The version of the sender's presence list once this item is applied; nil if the item is not about presence.
     ///
-    /// A complete list can be split over several items. The result is then nil for all but the last item.
+    /// If a complete list is split over several items, only the last item returns a version.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

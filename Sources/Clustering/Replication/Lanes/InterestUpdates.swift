@@ -10,7 +10,7 @@ import Model
 package struct InterestUpdates {
     private var scan: Scan?
     /// All filter changes that arrived since the last scan started, merged into one change. If the peer adds a filter
-    /// and then removes it, the two cancel out. So repeating this does not use more and more memory.
+    /// and then removes it, the two changes cancel out and use no memory.
     private var waiting: Change?
     /// How many more topics the scan may check before it must pause for other work.
     private var allowance = 0
@@ -26,8 +26,8 @@ package struct InterestUpdates {
 
     private struct Scan {
         let change: Change
-        /// The filters to compare with each topic. Nil if the change adds no wildcard, because the scan is then
-        /// unnecessary.
+        /// The filters that the change adds. The scan compares each topic with them. Nil if none of them has a
+        /// wildcard, because the topics are then known without a scan.
         let filters: FilterTree<Void>?
         /// The number of the last topic that was checked.
         var position: UInt64 = 0
@@ -96,9 +96,9 @@ package struct InterestUpdates {
             }
             allowance -= 1
             current.position = topic.number
-            // The peer will be told the latest offset of each topic in `found`. Leave out topics that it already
-            // subscribes to, because their messages may still be on their way. If the offset arrived before those
-            // messages, the peer would consider them lost.
+            // The peer will be told the latest offset of each topic in `found`. Leave out topics that the peer already
+            // subscribes to. Messages of those topics may still be on their way. If the offset arrived first, the peer
+            // would think that the messages were lost.
             if filters.hasMatch(for: topic.name), !interest.wants(topic.name) { current.found.append(topic.name) }
         }
         let change = current.change

@@ -99,8 +99,8 @@ struct Lane {
         if frame.credit > 0 { lastCredit = now }
     }
 
-    /// Checks whether the peer has missed any of this node's announcements, which must then be sent again. `interest`
-    /// and `presence` are the latest versions that the peer says it has received.
+    /// Checks whether the peer has missed any of this node's announcements. Missed announcements must be sent again.
+    /// `interest` and `presence` are the latest versions that the peer says it has received.
     mutating func compareAnnouncements(
         interest: UInt64, presence: UInt64?, interval: Duration, at now: MonotonicTime
     ) {
@@ -134,8 +134,8 @@ struct Lane {
         interestUpdates.append(base: base, version: version, added: added, removed: removed, applied: applied)
     }
 
-    /// Applies the peer's queued subscription changes and confirms them to the peer. The confirmation includes the
-    /// latest offset of each newly subscribed topic.
+    /// Applies the queued changes to the peer's subscriptions, and sends the peer a confirmation. For each memory topic
+    /// that the peer has just subscribed to, the confirmation gives the offset of the last message published here.
     mutating func advanceInterest(
         topics: PublishedTopics, ledger: any ReplicaLedger, settings: ReplicationSettings, at now: MonotonicTime
     ) {

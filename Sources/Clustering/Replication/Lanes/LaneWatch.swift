@@ -19,7 +19,7 @@ package struct LaneWatch {
 
     package init() {}
 
-    /// Records whether the lane (the connection) to a living peer works.
+    /// Notes whether the lane (the connection) to a living peer works.
     ///
     /// - Returns: `down` once per outage, when the outage has lasted for `limit`. After that, `up` when the lane works
     ///   again. Otherwise nil.

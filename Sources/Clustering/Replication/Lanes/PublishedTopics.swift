@@ -9,7 +9,7 @@ package struct PublishedTopics {
     /// The topics in ascending order of their numbers. Deleted topics may stay in this array for a while, but never
     /// make up more than half of it.
     private var entries: [(number: UInt64, name: TopicName)] = []
-    /// For each topic that still exists, its `number` in `entries`.
+    /// The number of each topic in `entries`. Deleted topics are left out.
     private var numbers: [TopicName: UInt64] = [:]
     private var lastNumber: UInt64 = 0
 
@@ -21,8 +21,8 @@ package struct PublishedTopics {
         insert(message.topic)
     }
 
-    /// Updates the list when a topic stops or starts being a memory topic. A former disk topic is added at once,
-    /// because it may already have messages.
+    /// Removes a topic from the list if it is no longer a memory topic. Adds a topic that has changed from disk to
+    /// memory, because such a topic may already have messages.
     package mutating func apply(_ transition: TopicTransition) {
         if transition.after?.durability != .memory {
             remove(transition.name)

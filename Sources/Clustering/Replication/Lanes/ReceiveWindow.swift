@@ -24,12 +24,10 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// Tracks the records of this frame that arrived too early. This node refused them because earlier records were
-        /// missing. The frame is not durable until the peer has resent the refused records and this node has synced
-        /// them.
+        /// This node refuses a record if earlier records are missing. For each slot (a hash bucket of topics), this is
+        /// the position of the last record in the frame that was refused. The dictionary is usually empty.
         ///
-        /// The key is a hash bucket of topics. The value is the position of that bucket's last refused record. The
-        /// dictionary is usually empty.
+        /// The frame is not durable until the peer has resent the refused records and this node has synced them.
         let early: [Slot: UInt64]
     }
 
@@ -63,8 +61,8 @@ package struct ReceiveWindow {
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: for each slot (hash bucket of topics), the position of the last record in the frame that arrived too
-    ///     early. Such a record was refused because records before it are missing.
+    ///   - early: describes the frame's records that were refused because earlier records are missing. For each slot (a
+    ///     hash bucket of topics), it gives the position of the last refused record.
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))

@@ -19,8 +19,8 @@ package struct RecordPush {
     }
 
     private var source = Source.unstarted
-    /// Topics are hashed into slots. For each slot, this is the position of the last record that need not be sent: the
-    /// peer has that record, or it is on its way.
+    /// For each slot (a hash bucket of topics), the position after which records must still be sent. The records up to
+    /// that position have reached the peer or are on their way.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
@@ -28,7 +28,8 @@ package struct RecordPush {
     private var prepared = Deque<LaneItem>()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
-    /// How many log reads were still running when sending to the peer started over. Their results will be ignored.
+    /// The number of log reads whose results must be ignored. They were still running when this node restarted sending
+    /// to the peer.
     private var staleReads = 0
     /// Whether a log read for this peer has skipped records because they are no longer retained. The flag is cleared
     /// when a read reaches the end of the log.
@@ -102,8 +103,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // The last item of the batch is now in a frame, so mark the batch as sent. If this happened earlier, the peer's
-        // acknowledgement of the first frame would count for the whole batch.
+        // A batch can span several frames. Mark it as sent only now that its last item is in a frame. Otherwise, the
+        // peer's acknowledgement of the first frame would count for the whole batch.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -191,13 +192,13 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // The read may have skipped record A because a newer record B replaced it. A counts as replicated only once the
-        // peer has B, and B can be anywhere later in the log. So after a skip, do not advance `preparedThrough` until a
-        // read reaches the end of the log.
+        // The read may have skipped an old record because a newer record replaced it. The old record counts as
+        // replicated only once the peer has the newer one, which can be anywhere later in the log. So after a skip, do
+        // not advance `preparedThrough` until a read reaches the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // The next records may also be in memory, but switch to memory only at the end of the log. The peer must be
-        // told which records have been deleted, and only the log shows that.
+        // Keep reading from the log until its end, even if the next records are also in memory (`tail`). The peer must
+        // learn which records have been deleted, and only the log shows that.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {
@@ -218,8 +219,8 @@ package struct RecordPush {
         return true
     }
 
-    /// Queues items that this node has read to answer a request from the peer. They are sent before this node continues
-    /// with its own records.
+    /// Queues the items that answer a request from the peer. This node sends these items before it sends any more of
+    /// its own records.
     package mutating func append(_ items: [LaneItem]) { prepared += items }
 }
 

@@ -14,8 +14,8 @@ package struct RecordTail {
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each hash bucket of topics, the position of the last record that was removed from memory. If a peer still
-    /// needs a removed record, the node reads that record from the log.
+    /// For each hash bucket of topics, the position of the last record that was removed from memory. Records up to this
+    /// position must be read from the log.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {

@@ -8,8 +8,9 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. Once the peer has the
-    /// frame, it has all of this node's own records up to the local sequence number `ownThrough`.
+    /// The frames that were sent, but that the peer has not synced to disk yet. `sequence` is the frame number.
+    /// `ownThrough` is a local sequence number: this frame and the earlier ones carry all of this node's own records up
+    /// to that number.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -113,8 +114,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Removes messages from the unacknowledged frames, so that they can be returned to their senders. A message stays
-    /// in its frame if its ``ReturnPolicy`` forbids returning it.
+    /// Takes the envelopes (messages between event loops) out of the unacknowledged frames, so that the caller can
+    /// return them to their senders. An envelope stays in its frame if its ``ReturnPolicy`` forbids this.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -126,8 +127,8 @@ package struct SendWindow {
 
     /// Resets ``ownDurable``. Call this method when sending restarts.
     ///
-    /// If the peer later acknowledges a frame from before the restart, ``ownDurable`` does not advance. The peer may be
-    /// missing records that came before that frame.
+    /// The peer may still acknowledge a frame that was sent before the restart. Such an acknowledgement does not
+    /// advance ``ownDurable``, because the peer may lack earlier records.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
@@ -149,8 +150,8 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence set that the peer will have after receiving this frame.
     let presence: UInt64
-    /// The messages in this frame that this node may hand back to their senders if the peer becomes unreachable. They
-    /// are in the same order as in the frame.
+    /// The peer messages in this frame that can be returned to their senders if the peer becomes unreachable. They are
+    /// in the same order as in the frame.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
@@ -160,9 +161,8 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the `returnable` messages from the body, so that they are not sent again when the frame is resent. The
-    /// peer therefore gets these messages only if the original frame reached it. In that case, it ignores the resent
-    /// frame.
+    /// Removes the `returnable` messages from the body, so that they are left out if the frame is resent. The peer may
+    /// still get these messages from an earlier copy of the frame. It then ignores the resent copy.
     ///
     /// - Returns: the number of bytes removed.
     mutating func removeEnvelopes() -> Int {

@@ -21,11 +21,12 @@ package struct EndedRunAgreement {
         package let node: NodeID
         /// Whether the peer can help decide if all records of an exited process have arrived.
         ///
-        /// The peer must have identified its current process, and must run a recent version of Roost. After the
-        /// decision, clients get shorter cursors. An older version would misread these cursors and deliver duplicates.
+        /// The peer must have identified its current process. It must also run a recent version of Roost, because nodes
+        /// shorten their clients' cursors once all records have arrived. An older version would misread the short
+        /// cursors and deliver duplicates.
         package let canAgree: Bool
-        /// The digest (a hash of the stored records) that both this node and the peer have, and the time since which
-        /// their digests have been equal.
+        /// Set if this node and the peer have the same digest (a hash of the stored records). `since` is the time when
+        /// the two digests became equal.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
 
         package init(node: NodeID, canAgree: Bool, agreement: (digest: UInt64, since: MonotonicTime)?) {
@@ -44,9 +45,9 @@ package struct EndedRunAgreement {
     ///   - members: all other members of the cluster.
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet.
     ///   - interval: how long a peer must have reported `digest` before it counts as agreeing.
-    /// - Returns: true if the caller must call ``update(_:through:)``. For this, all reachable peers must report
-    ///   `digest`. The result must also be new: either `digest` has changed, or the members have reached or lost full
-    ///   agreement.
+    /// - Returns: true if all reachable peers report `digest` and the result is new. The caller must then call
+    ///   ``update(_:through:)``. The result is new if `digest` has changed, or if the answer to "do all members agree?"
+    ///   has changed.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime
@@ -66,11 +67,11 @@ package struct EndedRunAgreement {
         return true
     }
 
-    /// Stores the exited processes from which this node expects no more records.
+    /// Records which past processes are finished: this node expects no more records from them.
     ///
     /// - Parameters:
-    ///   - ended: for each node, the most recent of these processes.
-    ///   - sequence: a local sequence number. This node has synced the records of these processes up to this number.
+    ///   - ended: for each node, the epoch of its most recent finished process.
+    ///   - sequence: the local sequence number up to which this node has synced the records of the finished processes.
     /// - Returns: whether ``runs`` has changed.
     package mutating func update(_ ended: [NodeID: Epoch], through sequence: UInt64) -> Bool {
         let complete = compared?.isComplete == true ? ended : runs.complete

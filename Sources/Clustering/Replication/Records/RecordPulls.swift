@@ -1,13 +1,13 @@
 import Model
 
-/// Tracks this node's open pulls. A *pull* is a request to a peer for records that some other node process wrote.
+/// Tracks this node's open pulls. A *pull* asks a peer for its copies of records that another process wrote.
 ///
 /// Normally, each process sends its own records to the other nodes. If the writer has exited or is unreachable, this
-/// node must pull the records instead. For each such writer, it asks one peer at a time.
+/// node must pull the records instead. For each such writer, this node asks one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
-        /// When the pull last delivered a record, or when it started.
+        /// When the last requested record arrived. Until the first one arrives, this is when the pull started.
         var lastRecord: MonotonicTime
         var hasBroughtRecords = false
     }
@@ -31,8 +31,8 @@ package struct RecordPulls {
     }
 
     /// Called when the peer `holder` has finished answering a request for records. If the answer had new records,
-    /// closes the request. Otherwise keeps the request open for `pause`, so that this node does not ask the next peer
-    /// at once.
+    /// closes the request. Otherwise the request stays open for the duration `pause`. This node does not ask another
+    /// peer for these records while the request is open.
     ///
     /// - Returns: whether the request was closed.
     package mutating func finished(
@@ -50,7 +50,7 @@ package struct RecordPulls {
     /// Ends all pulls that were sent to the peer `holder`, so that this node can ask other peers for those records.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
-    /// Ends the pulls that have delivered no records for `timeout`.
+    /// Ends each pull from which no record has arrived within `timeout`.
     package mutating func expire(after timeout: Duration, at now: MonotonicTime) {
         pulls = pulls.filter { now - $0.value.lastRecord < timeout }
     }

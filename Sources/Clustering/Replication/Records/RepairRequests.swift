@@ -69,8 +69,9 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Ends each request for lost records once every node that may have them has answered. A request that waits only
-    /// for unreachable nodes stays open, and is reported as unavailable after `timeout`.
+    /// Removes the completed requests for lost records. A request is complete when every node that may have the records
+    /// has answered. If only unreachable nodes have not answered, the request stays open. After `timeout`, its records
+    /// are reported as unavailable.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.

@@ -24,9 +24,10 @@ package struct LaneFrame: Sendable {
     package var sequence: UInt64
     /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
     package var received: UInt64
-    /// The number of the last frame from the peer whose records the sender has all synced to disk.
+    /// Acknowledges storage: the number of the other node's last frame whose records are now all on disk.
     package var durable: UInt64
-    /// Flow control: how many bytes the other node may send after the frame with the number `received`.
+    /// Flow control: how many more bytes the other node may send. The count starts after the frame whose number is in
+    /// ``received``.
     package var credit: UInt64
     package var items: [LaneItem]
 

@@ -3,8 +3,7 @@ import Model
 // Splits long lists into several items, because the size of a frame is limited. Each part is a valid item by itself, so
 // peers with any supported version understand it.
 extension LaneItem {
-    /// The approximate size in bytes at which a long list is split. It applies to lists that the peer puts together
-    /// again.
+    /// The approximate size of a part in bytes, for lists that the peer reassembles from their parts.
     static let partBytes = 32_768
     /// The approximate size of a part in bytes, for two kinds of list: synced positions and subscriber counts.
     ///
@@ -32,9 +31,9 @@ extension LaneItem {
         }
     }
 
-    /// Returns the items that tell the peer which version of its subscribed filters this node has applied. The items
-    /// also carry `highWatermarks`. If that list is long, it is split into several items, and only the last item
-    /// contains the version.
+    /// Returns the items that confirm to a peer that this node has applied `version` of the peer's subscription
+    /// filters. The items also carry `highWatermarks`. If that list is long, it is split into several items, and only
+    /// the last item contains the version.
     static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
         let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
         return parts.enumerated().map { number, part in
@@ -59,9 +58,9 @@ extension LaneItem {
 
     /// Encodes the number of subscribers of each topic.
     ///
-    /// A long list is split into parts. To show that a part continues the list, the sender adds a marker to it: the
-    /// last topic of the previous part, with a count of 0. Peers that run an older version of Roost use only the last
-    /// part.
+    /// A long list is split into parts. Each part after the first repeats the last topic of the previous part, with a
+    /// count of 0. This tells the receiver that the part continues the list. Older versions of Roost do not join the
+    /// parts, and keep only the last one.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let parts = parts(counts, of: wholeBytes) { sizeOfCount(for: $0.key) }
         return parts.enumerated().map { number, part in

@@ -2,7 +2,7 @@ import Model
 
 /// An item in a frame.
 package enum LaneItem: Sendable {
-    /// Starts a session. Contains the last positions that the sender has synced, and the epoch that identifies the
+    /// Starts a session. The version vector says which records the sender has synced to disk. The epoch identifies the
     /// sender's process.
     case start(VersionVector, epoch: Epoch)
     /// A record. It is sent in three cases: the sender wrote it, the receiver has requested it, or it is part of a
@@ -13,8 +13,8 @@ package enum LaneItem: Sendable {
     /// The last positions that the sender has synced. Nodes normally exchange only a hash (digest) of their positions.
     /// They send the full list when their hashes differ.
     case vector(VersionVector)
-    /// Requests the records that one process wrote. These records are divided into buckets by a hash of their topic.
-    /// For each bucket, `after` holds the position of the last record that the requesting node already has.
+    /// Asks for the records that one process wrote. Each record belongs to a bucket, which is chosen by a hash of the
+    /// record's topic. For each bucket, `after` holds the position of the last record that the asking node already has.
     case pull(Origin, after: [UInt64])
     /// Ends the answer to a `pull` request. If the requesting node still lacks records, it sends another `pull`.
     case pulled(Origin)
@@ -28,8 +28,8 @@ package enum LaneItem: Sendable {
     /// Tells the receiver how the sender's subscription filters changed from version `base` to `version`. If `base` is
     /// 0, `added` is the complete list.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms that an update of subscription filters has been applied. Includes the latest offset of each memory
-    /// topic that is forwarded from now on.
+    /// Confirms that the sender has applied an update of the receiver's subscription filters. The new filters may match
+    /// more memory topics. `highWatermarks` holds the latest offset of each of these topics.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out.
     ///

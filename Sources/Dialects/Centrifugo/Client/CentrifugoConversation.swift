@@ -55,8 +55,8 @@ package final class CentrifugoConversation: Dialect {
     /// limits for unauthenticated clients in force until the client sends `connect`.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // Refuse a forbidden `Origin` right away. The token check in `connect` would not stop such a client on a node
-        // where authentication is turned off.
+        // Refuse a forbidden `Origin` header right away. If authentication is turned off, `connect` checks no token, so
+        // it would let this client in.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -263,15 +263,15 @@ package final class CentrifugoConversation: Dialect {
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
             resume(after: topic)
         case (.unsubscribe, .refused(let refusal)):
-            // The broker refused to unsubscribe, so close the connection. Otherwise the broker would keep delivering,
-            // even after the subscription's token has expired.
+            // The broker refused to end the subscription, so close the connection. Otherwise the broker would keep
+            // delivering, even after the subscription's token has expired.
             outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query, let channel), _):
-            // Check the permission again, because the client may have lost it since sending the query. That may be long
-            // ago: replies wait for as long as the client does not read its socket.
+            // Check the permission again, because the client may have lost it since sending the query. The query may be
+            // old, because this reply is delayed while the client is not reading from its socket.
             do throws(CentrifugoError) {
                 try require(query.operation, in: channel)
                 outbox.reply(try query.result(of: reply), to: id)
@@ -315,9 +315,9 @@ package final class CentrifugoConversation: Dialect {
         return EventParts(item, body: encoding)
     }
 
-    /// Whether a publication may be pushed to the client. Returns false if it has `skip_history` and is older than the
-    /// client's subscription. Old publications get here during a recovery: those that do not fit into the reply are
-    /// sent as pushes.
+    /// Whether a publication may be pushed to the client. Returns false if the publication has `skip_history` and is
+    /// older than the client's subscription. Such old publications can get here during a recovery, because the node
+    /// pushes those that do not fit into the reply.
     private func mayPush(_ item: Sequenced) -> Bool {
         guard let message = item.record.message, message.header(CentrifugoPublication.skipHeader) != nil else {
             return true

@@ -52,7 +52,7 @@ struct CentrifugoSubscription {
         let filter: HeaderCondition?
         /// The position to report in the reply to `subscribe`.
         var position: Bookmark?
-        /// The messages that the client missed, starting after `position`; nil if recovery was skipped or failed.
+        /// The messages after `position` that the client missed; nil if recovery was skipped or failed.
         var recovered: [Sequenced]?
         var heldPushes: [[UInt8]] = []
 
@@ -107,8 +107,8 @@ struct CentrifugoSubscription {
     /// Whether a publication reached this node after the subscription began.
     func isNew(_ item: Sequenced) -> Bool {
         guard let newestAtStart else { return true }
-        // Every message that arrives after the subscription began has a number. So a message without a number arrived
-        // earlier.
+        // Since the subscription began, this node has numbered every arriving message. So a message without a number
+        // must have arrived before that.
         return item.number.map { $0 > newestAtStart } ?? false
     }
 

@@ -8,8 +8,8 @@ struct CentrifugoSubscriptions {
     private(set) var connectingCount = 0
     private var connectBytes = 0
 
-    /// The reply to `connect` carries missed messages up to about this many bytes. The missed messages of further
-    /// channels are pushed after the reply.
+    /// The approximate limit for missed messages in the reply to `connect`, in bytes. Once the limit is reached, the
+    /// remaining channels get their missed messages after the reply.
     private static let connectByteLimit = 1 << 20
 
     /// Why the server ends a subscription. The raw value is the code that the client gets in the `unsubscribe` push.

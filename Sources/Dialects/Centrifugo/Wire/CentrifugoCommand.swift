@@ -45,7 +45,7 @@ struct CentrifugoCommand {
 
     struct Subscribe {
         var token = ""
-        /// The client's last known position, after which missed messages are resent.
+        /// The last position that the client knows. The node resends the messages that follow this position.
         var since: CentrifugoPosition?
         var wantsPosition = false
         var wantsRecovery = false

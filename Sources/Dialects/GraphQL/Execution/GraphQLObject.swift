@@ -61,8 +61,8 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the broker's reply to a command. If `isOfObject` is true, several fields of the object
-    /// share one reply.
+    /// The value comes from the broker's reply to a command. If `isOfObject` is true, the command is sent only once for
+    /// the whole object, and several fields use its reply.
     case ask(Command, isOfObject: Bool = false)
 }
 

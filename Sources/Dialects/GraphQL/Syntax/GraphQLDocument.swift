@@ -123,8 +123,10 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let value: GraphQLValue
     }
 
-    /// Estimates this value's size in bytes. Adds 16 bytes for every nested value and for the value itself, so that
-    /// empty values are not free. `variables` gives the size of each variable.
+    /// Estimates this value's size in bytes. Every value, nested or not, counts 16 extra bytes, so that even an empty
+    /// value has a size.
+    ///
+    /// - Parameter variables: the size of each variable.
     func size(variables: [String: Int] = [:]) -> Int {
         let content: Int =
             switch self {

@@ -6,7 +6,7 @@ import Model
 /// in order.
 ///
 /// Anybody can cause events in public channels. Those events have a separate queue, so that a flood of them cannot push
-/// out the others. If both queues are long, each fills half of a request.
+/// out the events of other channels. If both queues are long, a request takes half of its events from each.
 struct PusherWebhookQueue {
     /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
     /// 100,000 events without data. Further events are dropped.
@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The batch expires when its first entry does. Events from public channels come last in `entries`. So an old
-        // public event cannot shorten the time for which the other events are retried.
+        // The batch is retried for a fixed period, counted from the time of its first entry. Events from public
+        // channels come last in `entries`, so that an old public event cannot shorten the retries of the other events.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,8 +14,8 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that the oldest node has not yet delivered or dropped, by fingerprint. If that node stops, this node
-    /// may have to send them instead.
+    /// The events that the sender (the oldest node) has not delivered or dropped yet. If the sender stops, this node
+    /// may have to send them. The key is the event's fingerprint.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
@@ -28,8 +28,8 @@ package struct PusherWebhooks {
     package enum Effect {
         /// Send a request, and then call ``PusherWebhooks/completeRequest(_:isAccepted:at:into:)``.
         case post(PusherWebhookRequest)
-        /// Tell these nodes which webhook events are done (delivered or dropped). Each node must pass the events'
-        /// fingerprints to ``PusherWebhooks/peerFinished(_:at:)``.
+        /// The caller must tell these nodes which webhook events were delivered or dropped. `done` holds the events'
+        /// fingerprints. Each node must pass them to ``PusherWebhooks/peerFinished(_:at:)``.
         case tell([NodeID], done: [UInt64])
         case delivered(count: Int)
         /// Events were dropped because the queue was full or all retries failed.
@@ -63,7 +63,7 @@ package struct PusherWebhooks {
         }
     }
 
-    /// Queues an event that this node sends itself.
+    /// Queues an event whose webhook will be sent by this node.
     package mutating func enqueue(_ event: PusherWebhookEvent, at now: MonotonicTime, into effects: inout [Effect]) {
         if queues[event.app]?.append(event, at: now) == false { effects.append(.dropped(count: 1)) }
     }
@@ -82,11 +82,13 @@ package struct PusherWebhooks {
             if isOfLostPeer, change.since == nil { presumedGone.insert((), for: event.fingerprint, at: now) }
             return enqueue(event, at: now, into: &effects)
         }
-        // If the client arrived before this node started, the webhook for its arrival was sent long ago, so skip the
-        // event. Also skip it if the node that sends the webhooks has already delivered or dropped it.
+        // Another node sends the webhooks. This node stores the event in case it has to take over. That is unnecessary
+        // in two cases:
+        // - The client arrived before this node started, so the webhook for the arrival was sent long ago.
+        // - The other node has already delivered or dropped the event.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // An arrival replaces the matching departure, and vice versa. If this node takes over sending the webhooks, it
-        // must report only the later of the two events.
+        // Keep only the latest event: a departure cancels the stored arrival, and vice versa. If this node takes over
+        // the webhooks, it must not send the outdated event.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }

@@ -1,4 +1,4 @@
-/// The state of compaction: whether one is running, and which files the last one wrote.
+/// Tracks whether a compaction is running, and which files the last compaction wrote.
 package struct CompactionProgress: Sendable {
     /// Whether a thread is performing a compaction job (a ``CompactionTicket``). Repairs wait until the job is done.
     package private(set) var isRunning = false

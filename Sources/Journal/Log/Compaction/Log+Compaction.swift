@@ -7,7 +7,7 @@ import Model
 
 extension Log {
     /// Applies all retention limits, deletes segments without live records, and rewrites a segment that is mostly dead.
-    /// Returns when everything is done.
+    /// All of this runs on the calling thread.
     ///
     /// Call it every few seconds, and every second while the disk is full. Each call rewrites at most one segment.
     package mutating func compact(at now: WallTime) throws(StorageError) -> CompactionSummary {

@@ -109,7 +109,8 @@ extension Log {
     /// deletions.
     package var isShortOfSpace: Bool { reserve.isShortOfSpace }
 
-    /// Appends like ``append(_:)``, but may use the disk reserve. Use it for records that let the log free space.
+    /// Works like ``append(_:)``, but may use the reserved disk space. Call it for records that allow the log to delete
+    /// old data.
     package mutating func appendWithReserve(_ batch: [Sequenced]) throws(StorageError) {
         try withReserve { log throws(StorageError) in try log.append(batch) }
     }

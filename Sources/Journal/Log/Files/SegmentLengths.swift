@@ -5,7 +5,7 @@ import Model
 /// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, its length
 /// is not checked.
 ///
-/// Segment headers cannot replace this file. A header normally says where the previous segment ends, but that
+/// A segment's header normally says where the previous segment ends, but recovery cannot rely on that alone. The
 /// information is lost when compaction rewrites the segment.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.

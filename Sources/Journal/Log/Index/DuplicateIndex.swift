@@ -18,8 +18,8 @@ struct DuplicateIndex: Sendable {
         let offset: UInt64
         let time: HybridTime
         let origin: Origin
-        /// Whether this copy was dropped or is damaged. A reader may already have received it, so the index still
-        /// remembers it. Otherwise, that reader could get the message again from another copy.
+        /// Whether this copy of the message was dropped or is damaged. The index still remembers it, because a reader
+        /// may already have received it. That reader must not get the message a second time.
         var isGone = false
 
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
@@ -34,7 +34,8 @@ struct DuplicateIndex: Sendable {
     // For each hashed ``RepeatKey``, the messages with that key, sorted by (time, origin). The hash uses a secret, so
     // that clients cannot produce collisions on purpose.
     private var groups: [UInt64: [Copy]] = [:]
-    /// Most keys only ever have one message. Those keys are stored compactly here, and not in `groups`.
+    /// The keys that have only one message, which is the usual case. They need less memory here than they would in
+    /// `groups`.
     private var singles = SingleCopies()
     /// Maps a copy's local sequence number to its key in `groups`. Contains only messages that are stored more than
     /// once.
@@ -48,7 +49,8 @@ struct DuplicateIndex: Sendable {
 
     /// The approximate memory used by the index, in bytes.
     var byteCount: Int {
-        // A dictionary has 4 buckets of 16 bytes for every 3 entries. An array has an overhead of about 48 bytes.
+        // A dictionary needs about 22 bytes per entry: it has 4 buckets of 16 bytes for every 3 entries. An array has
+        // an overhead of about 48 bytes.
         let tables = (groups.capacity + several.capacity) * 22
         return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2
     }
@@ -103,7 +105,8 @@ struct DuplicateIndex: Sendable {
         return []
     }
 
-    /// Marks a damaged copy as repaired. Returns the new flags of all copies.
+    /// If a message is stored more than once, marks one damaged copy as repaired. Returns the new flags of the
+    /// message's copies.
     mutating func markRestored(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
@@ -165,8 +168,8 @@ struct DuplicateIndex: Sendable {
         return low..<high
     }
 
-    /// Decides which copy is visible, and flags the others as hidden. History shows the copy with the earliest time.
-    /// Subscribers receive the copy that arrived first on this node.
+    /// Takes the copies of one message, and hides the duplicates. History shows only the copy with the earliest time.
+    /// Subscribers receive only the copy that arrived first on this node.
     private static func updates(on cluster: ArraySlice<Copy>) -> [FlagUpdate] {
         let left = cluster.filter { !$0.isGone }
         let first = left.map(\.sequence).min()

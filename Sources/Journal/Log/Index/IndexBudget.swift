@@ -11,9 +11,11 @@ package enum IndexShortage: Equatable, Sendable {
     /// Decides which topic owners to block when the index exceeds its memory limit. The topics of a blocked owner
     /// refuse new messages.
     ///
-    /// Owners who use much of the index are blocked at once. The others share a reserve above the limit, and may
-    /// continue until it is used up (see `reserve(beyond:forUserWith:)`). The largest owner cannot use up that reserve
-    /// alone.
+    /// An owner who uses at least 5% of the limit is blocked at once (see `reserve(beyond:forUserWith:)`). The other
+    /// owners are blocked only when both of these conditions hold:
+    /// - The index is more than 25% over the limit.
+    /// - All owners except the largest together use more than 25% of the limit. This condition keeps a single owner
+    ///   from blocking everybody.
     ///
     /// - Parameters:
     ///   - usage: how many bytes of the index each owner uses.
@@ -47,8 +49,8 @@ package enum IndexShortage: Equatable, Sendable {
 package struct IndexBudget: Sendable {
     /// The minimum number of topics that one step visits.
     package static let topicsPerStep = 2_048
-    /// For each record that was appended since the previous step, the next step visits this many extra topics. So the
-    /// busier the log is, the faster the index is measured.
+    /// A step of the measurement visits this many extra topics for each record that was appended since the previous
+    /// step. So the busier the log is, the faster the index is measured.
     private static let topicsPerRecord = 16
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -56,7 +58,7 @@ package struct IndexBudget: Sendable {
     private let limit: Int
     /// The local sequence number at which the next measurement is due.
     private var nextMeasurement: UInt64 = 0
-    /// The log's last local sequence number when ``update(from:mayHaveShrunk:)`` last worked on a measurement.
+    /// The log's last local sequence number at the time of the previous measurement step.
     private var lastStep: UInt64 = 0
     private var measurement: Measurement?
     private var shortage = IndexShortage.nobody
@@ -69,12 +71,12 @@ package struct IndexBudget: Sendable {
         /// The position in ``MessageIndexes/byteCounts`` of the next topic to measure.
         var position = 0
         var total = 0
-        /// How many bytes each topic owner uses; nil if this pass skips the slow lookup of owners.
+        /// How many bytes each topic owner uses; nil if this measurement skips the owners, which are slow to look up.
         var usage: [String: Int]?
     }
 
-    /// - Parameter limit: the memory limit of the index in bytes. The index can grow beyond the limit, because there is
-    ///   a shared reserve for topic owners who use little memory.
+    /// - Parameter limit: the memory limit of the index in bytes. The index can grow beyond the limit, because topic
+    ///   owners who use little memory may keep adding messages for a while. See ``IndexShortage``.
     package init(limit: Int) { self.limit = limit }
 
     /// Whether a measurement is unfinished or outdated. If so, call ``update(from:mayHaveShrunk:)`` again soon.

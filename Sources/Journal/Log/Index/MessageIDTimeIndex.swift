@@ -1,7 +1,7 @@
 import Model
 
 /// Maps a time to a local sequence number in the log. Only messages with a message id are indexed. After a restart, the
-/// log must reload the recent ids to detect duplicates. This index lets it skip the older messages.
+/// log must reload the recent ids to detect duplicates. With this index, the log can skip the older messages.
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000

@@ -9,8 +9,8 @@ package struct MessageIndex: Sendable {
     package private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Rarely used fields. To save memory, all topics share one copy-on-write instance until they change a field. The
-    /// shared instance comes from ``MessageIndexes/empty``.
+    /// Rarely used fields. To save memory, topics start out sharing one instance, from ``MessageIndexes/empty``. A
+    /// topic gets its own copy when it first changes a field.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
@@ -22,7 +22,8 @@ package struct MessageIndex: Sendable {
         var ring: RecordBuffer?
     }
 
-    /// A lookup checks this many elements at the start of `partitions` one by one. It uses a dictionary for the rest.
+    /// The first few partitions are found by a linear search, and the rest through a dictionary. This is how many the
+    /// linear search covers.
     private static let searchedCount = 4
 
     var deduplication: Deduplication { extras.value.deduplication }
@@ -65,8 +66,8 @@ package struct MessageIndex: Sendable {
         bytes = UInt64(entry.payloadSize)
     }
 
-    /// If the index has exactly one message, returns that message. ``init(only:in:empty:)`` can rebuild the index from
-    /// it. Returns nil if the index holds anything else.
+    /// If the index holds exactly one message and no other data, returns that message. Otherwise returns nil.
+    /// ``init(only:in:empty:)`` can rebuild the index from the result.
     func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
         guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
@@ -281,7 +282,7 @@ package struct MessageIndex: Sendable {
     }
 
     /// Puts a message back into the duplicate index after its damaged record has been restored. If the message no
-    /// longer has duplicates, clears the flags that say it has.
+    /// longer has duplicates, clears its duplicate flags.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {

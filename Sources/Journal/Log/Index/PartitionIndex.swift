@@ -29,8 +29,8 @@ struct PartitionIndex: Sendable {
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
-    /// If the partition has exactly one entry, and the whole index can be rebuilt from that entry, this is the entry.
-    /// Otherwise nil, for example if earlier entries were dropped.
+    /// The partition's only entry, if that entry is enough to rebuild the whole index. Otherwise nil, for example if
+    /// there are several entries or if earlier entries were dropped.
     var onlyEntry: Entry? {
         guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
         let entry = storage[0]
@@ -50,8 +50,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times in ascending order, because searches depend on it. A duplicate message can arrive with an
-        // earlier time, because it inherits the timestamp of the original that another node wrote.
+        // Keep the times in ascending order, because searches depend on it. An entry can be out of order if its message
+        // is a duplicate: a duplicate gets the timestamp of the original message, which another node wrote earlier.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -124,7 +124,7 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // If the first entries of the list are removed, treat them as if retention had dropped them.
+        // Some of the entries may be at the very start of the list. Remove those in the same way as retention does.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
@@ -154,8 +154,8 @@ struct PartitionIndex: Sendable {
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // `hasCopies` is the lowest bit, so any other flag gives a larger value. `hasCopies` itself does not
-                // hide an entry.
+                // History shows a whole block if no entry has expired, and no flag other than `hasCopies` is set.
+                // `hasCopies` is the lowest bit, so any other flag would make the value larger.
                 block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
             },

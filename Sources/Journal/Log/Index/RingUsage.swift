@@ -31,7 +31,7 @@ package struct RingUsage: Sendable {
         }
     }
 
-    /// An owner counts as large when it uses more than `limit / shares` bytes.
+    /// The memory limit is divided into this many shares. A topic owner who uses more than one share counts as large.
     private static let shares = 8
 
     private let limit: Int

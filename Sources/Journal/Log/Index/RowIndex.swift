@@ -17,8 +17,8 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [String: Row] = [:]
-    /// The old row versions that are still retained, keyed by local sequence number. In each value, `by` is the local
-    /// sequence number of the replacement.
+    /// The old row versions that are still retained. The key is the old version's local sequence number. `by` is the
+    /// local sequence number of the version that replaced it.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
     /// For each row with restricted access, who may read it. Keyed by the local sequence number of the row's newest
     /// version.
@@ -36,8 +36,8 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
-    /// Whether `viewer` may not read the row at this local sequence number. Always false if the message there is not
-    /// the newest version of a row.
+    /// Whether the row at this local sequence number is hidden from `viewer`. Only the newest version of a row can be
+    /// hidden. For any other message, returns false.
     func isHidden(_ sequence: UInt64, from viewer: Principal) -> Bool {
         guard let readers = readersBySequence[sequence] else { return false }
         return !readers.include(viewer)

@@ -34,17 +34,17 @@ extension Log {
         return (page, count)
     }
 
-    /// Whether the message numbers from an earlier process of this node are still valid. `epoch` identifies that
-    /// process.
+    /// Whether the message numbers (see ``Bookmark``) that an earlier process of this node gave out are still valid.
+    /// `epoch` identifies that process.
     ///
     /// The numbers are valid if both of these are true:
     ///
-    /// - The node has restarted only once since that process ran. A crash can lose the last messages, and their numbers
-    ///   are then reused. To detect reuse, the node must know where the log ended at the restart. The node remembers
-    ///   this only for the latest restart.
-    /// - The indexes still hold all of the topic's partitions. Removing a partition shifts the numbers at the next
-    ///   restart. No partition can be missing if the log still remembers all epochs, or if the topic is younger than
-    ///   `epochMemory`.
+    /// - The node has restarted only once since that process ran. A crash can lose the last messages, and new messages
+    ///   then get the same numbers. To detect this, the node must know where the log ended at the restart. It knows
+    ///   that only for the latest restart.
+    /// - The log has not forgotten any of the topic's partitions. Message numbers are computed from all partitions, so
+    ///   they change at the next restart if one is forgotten. This condition holds if the log has never forgotten an
+    ///   epoch, or if the topic is younger than `epochMemory`.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // An epoch is one run of a node. `completeOffset` means that the reader has all of the node's messages up
-            // to the end of `partition.origin.epoch`. The log has removed the node's messages up to the end of `epoch`.
-            // So the reader can have missed messages only if `epoch` is the later of the two.
+            // An epoch is one run of a node. The log has dropped that node's messages up to and including `epoch`. With
+            // `completeOffset`, the reader already has them up to and including `partition.origin.epoch`. So the reader
+            // can have missed messages only if the log has also dropped a later epoch.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -126,7 +126,7 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may end before its message limit, to avoid too many disk reads.
+    /// Whether the page may end early when filling it would take too many disk reads.
     let mayEndEarly: Bool
 
     /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte

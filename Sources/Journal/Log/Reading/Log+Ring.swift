@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Returns one partition's records from a memory topic's ring buffer, and the ranges of offsets that are missing
-    /// from the buffer. The result is empty if the partition has nothing after `read.after`.
+    /// Reads one partition of a memory topic from the topic's ring buffer. Returns the records, and the ranges of
+    /// offsets that the buffer lacks. The result is empty if the partition has nothing after `read.after`.
     package func ring(_ read: RingRead) -> RingChunk {
         RingChunk(memoryPartition: read.memoryPartition, items: items(for: read))
     }

@@ -8,8 +8,8 @@ import Model
 /// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offset of each old partition that is no longer in the log's indexes. Message numbers still count the
-    /// messages of these partitions.
+    /// The last offset of each old partition that is no longer in the log's indexes. These messages are gone, but they
+    /// must be counted when a message number is computed.
     private let forgotten: Cursor
 
     /// - Parameter heads: the last known offset of each partition. This includes old partitions that the log has
@@ -23,8 +23,8 @@ struct MessageNumbers {
             })
     }
 
-    /// Counts the topic's messages up to the local sequence number `sequence`. Messages that were dropped from the
-    /// start of a partition always count, even if they came after `sequence`.
+    /// Counts the topic's messages up to the local sequence number `sequence`. The count also includes all messages
+    /// that were dropped from the start of a partition, even those that came after `sequence`.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -57,8 +57,8 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// Converts a message number to a cursor. The cursor marks all messages up to `number` as read, except those whose
-    /// local sequence number is above `limit`.
+    /// Converts a message number to a cursor that marks the messages up to `number` as read. A message stays unread if
+    /// its local sequence number is above `limit`.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -72,9 +72,9 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops the messages with the oldest timestamps, even if they arrived recently. So it may have
-        // dropped a message that the reader has not seen. Move the cursor back, so that this message does not count as
-        // seen.
+        // Retention drops messages by timestamp, not in the order of arrival. So it may have dropped a message that
+        // arrived recently and that the reader has not seen. `seen` counts such a message as read, so move it back to
+        // before that message.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }

@@ -31,10 +31,10 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// If a cursor for a table is beyond this offset, the node moves the cursor back to it. Suppose that a reader gets
-    /// version 5 of a row from node A, then connects to node B, which has only version 4. B may send version 4 and
-    /// overwrite the reader's newer value. But B has moved the cursor back, so version 5 counts as unread. B sends that
-    /// version as soon as it arrives.
+    /// If a table reader's cursor is beyond this offset, the node moves the cursor back. This keeps the reader from
+    /// ending up with an outdated row. Suppose that the reader gets version 5 of a row from node A. It then connects to
+    /// node B, which has only version 4 and may send that. Because B has moved the cursor back, B also sends version 5
+    /// as soon as it has it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
@@ -76,9 +76,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A cursor can contain a summary: "the reader has everything that node A wrote before a given restart". But
-            // some of those rows may not have reached this node yet, and the reader would skip them when they arrive.
-            // So replace the summary with the last offset that this node knows in each partition.
+            // A cursor can claim more than this node has. For example, it can say "the reader has every row that node A
+            // wrote before its restart", while some of those rows have not reached this node yet. The reader would skip
+            // them when they arrive. So in each partition, limit the cursor to the last offset that this node knows.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

@@ -42,7 +42,7 @@ package struct SurveyPage: Sendable {
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor
-    /// This page ignores all records after this local sequence number.
+    /// The highest local sequence number that the survey covers. Later records are ignored.
     package let through: UInt64
     package var isAtEnd = false
     /// The total number of messages in the topic.

@@ -80,7 +80,7 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Records that the damaged parts end before `sequence`, the first readable record after them. Parts whose end is
+    /// Marks the damaged parts as ending before `sequence`, the first readable record after them. Parts whose end is
     /// already known stay unchanged.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
@@ -153,8 +153,8 @@ extension Log {
     }
 }
 
-/// Detects lost records while a segment is read. Each journal numbers its records consecutively, so a jump in the
-/// numbers after a damaged byte range shows which records that range may have held.
+/// Detects lost records while a segment is read. The records that one process writes to one slot have consecutive
+/// numbers. If numbers are missing after a damaged byte range, that range may have held those records.
 private struct JournalPositions {
     private struct Journal: Hashable {
         let origin: Origin

@@ -17,8 +17,9 @@ extension Log {
         }
     }
 
-    /// For each record, finds a damaged segment after segment `number` that may have contained the record. Keeps the
-    /// record for the repair of that segment. If there is no such segment, drops the record.
+    /// Keeps each record for the repair of a later segment. That segment must be damaged, must come after segment
+    /// `number`, and must be one that may have contained the record. If there is no such segment, the record is
+    /// dropped.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
@@ -28,9 +29,8 @@ extension Log {
 
     /// Finds the damaged segment in which a record from a peer belongs.
     ///
-    /// If the topic's index marks the record as damaged, the segment number comes from the index. Otherwise, this
-    /// searches the damaged segments whose number is greater than `last`. It returns the first one that may have
-    /// contained the record.
+    /// If the topic's index marks the record as damaged, the index gives the segment number. Otherwise, the result is
+    /// the first damaged segment after `last` that may have contained the record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -71,8 +71,8 @@ extension Log {
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
         // The repair changes this segment's length, but the next segment's header still holds the old length. After a
-        // restart, that mismatch could look like an unfinished write. So first write a checkpoint, which records that
-        // the next segment is synced.
+        // restart, the log could mistake that mismatch for an unfinished write. To prevent this, first write a
+        // checkpoint that says that the next segment is synced.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -140,9 +140,9 @@ extension Log {
             .map(\.element)
     }
 
-    /// Assigns sequence numbers in this log to the records recovered from peers. A record gets its original number if
-    /// the index still has it. Otherwise it gets one of the numbers lost to the damage. For example, damage between the
-    /// readable records 10 and 14 leaves 11 to 13 free.
+    /// Gives local sequence numbers to the records that were recovered from peers. A record gets its original number if
+    /// the index still knows that number. Otherwise, the record gets a free number from the damaged range. For example,
+    /// if the damage lies between the readable records 10 and 14, the numbers 11 to 13 are free.
     ///
     /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
     private func arrange(
@@ -157,8 +157,8 @@ extension Log {
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
             {
-                // Repair the message only if the index marks it as damaged. The message then goes back to its original
-                // location.
+                // The index still has an entry for this message. If the entry is marked as damaged, restore the message
+                // at its original place in the log. If not, the message needs no repair.
                 guard entry.flags.contains(.damaged) else { continue }
                 guard entry.segment == segment.number else {
                     elsewhere.append(record)
@@ -173,8 +173,9 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Each restored record needs a free sequence number, and this damaged part of the segment may have too few.
-            // So first place the records that cannot go into a later part.
+            // Each restored record needs a free sequence number. This damaged part of the segment may not have enough
+            // numbers for all records. Some records can also go into a later part, so give priority to those that
+            // cannot.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -198,8 +199,8 @@ extension Log {
         )
     }
 
-    /// Finds the last damaged place in the log where the record may have been stored. Searches only the segments after
-    /// `limit.segment`. If it finds nothing there, returns `limit`.
+    /// Finds the last damaged place in the log where the record may have been stored. If there is no such place in a
+    /// segment after `limit.segment`, returns `limit`.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -284,7 +285,7 @@ extension Log {
     }
 }
 
-/// The last place in the log where a recovered record may have been stored. `part` is the index of a damaged byte range
+/// The last damaged place in the log where a recovered record could belong. `part` is the index of a damaged byte range
 /// within `segment`.
 private struct LastLocation: Comparable {
     let segment: UInt32

@@ -3,8 +3,8 @@ import Model
 /// The damage in the log, and the records received to repair it.
 ///
 /// The log finds the damage and determines which records may be lost. The node asks its peers for those records, and
-/// passes the answers to the log. Until then, any read that needs one of the records waits. The log also does not yet
-/// tell peers that the records are gone for good.
+/// passes the answers to the log. While the answers are pending, reads that need these records wait, and the log does
+/// not report the records to peers as permanently lost.
 struct Repairs: Sendable {
     /// The damage in one segment.
     struct Damage: Sendable {
@@ -17,8 +17,8 @@ struct Repairs: Sendable {
         /// Buffers a record from a peer, if there is room.
         mutating func addFound(_ record: Record) {
             let cost = RecordBuffer.cost(of: record)
-            // A peer must not be able to fill this node's memory. The lost records once fitted into the damaged parts
-            // of the segment, so the size of those parts determines the limit.
+            // A peer must not be able to fill this node's memory. The lost records were stored in the damaged parts of
+            // the segment, so the limit is based on the size of those parts.
             let room = parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
             guard foundBytes + cost <= room else { return }
             found.append(record)
@@ -41,11 +41,11 @@ struct Repairs: Sendable {
         var before: UInt64
     }
 
-    /// A range of consecutive records from one journal. The records may be missing because a segment was damaged.
+    /// A range of consecutive records from one journal that may have been lost when a segment was damaged.
     struct MissingRange: Sendable {
         let run: AbsentRange
-        /// Where in the segment the records of `run` may have been. The values are indices into ``Damage/parts``, the
-        /// list of damaged byte ranges.
+        /// The damaged byte ranges of the segment that may have held the missing records, as indices into
+        /// ``Damage/parts``.
         let parts: ClosedRange<Int>
         var state = State.requested
     }

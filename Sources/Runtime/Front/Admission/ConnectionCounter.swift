@@ -60,7 +60,8 @@ final class ConnectionPermit: Sendable {
     }
 }
 
-/// Makes a closed connection count toward the connection limits until the work that it started has finished.
+/// Holds the permit of a closed connection until the connection's work has finished. While the permit is held, the
+/// connection still counts toward the connection limits.
 final class PermitHolder: Sendable {
     private struct State {
         var permit: ConnectionPermit?
@@ -69,8 +70,7 @@ final class PermitHolder: Sendable {
 
     private let state = Mutex(State())
 
-    /// Keeps the permit until ``workEnded()`` is called. Until then, the closed connection still counts towards the
-    /// connection limits. If that call has already happened, releases the permit at once.
+    /// Keeps the permit until ``workEnded()`` is called. If the work has already ended, releases the permit at once.
     func hold(_ permit: ConnectionPermit) {
         state.withLock { state in
             if state.isFinished { permit.end() } else { state.permit = permit }

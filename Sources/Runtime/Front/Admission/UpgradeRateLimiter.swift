@@ -1,6 +1,7 @@
 import Model
 
-/// Limits the number of upgrades per second, so that a reconnect storm does not overload the node.
+/// Limits the number of WebSocket upgrades per second, so that the node is not overloaded when many clients reconnect
+/// at once.
 ///
 /// Each refused client is told when to retry. The retry times are spaced to match the rate limit, with up to one second
 /// of jitter, so the clients do not all return at once.
@@ -24,8 +25,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // So many clients are waiting that this one would have to wait longer than `longestDelay`. Give it a random
-            // delay of up to `longestDelay` instead.
+            // The wait would be longer than `longestDelay`, because too many clients are waiting. Give this client a
+            // random delay of at most `longestDelay` instead.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

@@ -13,7 +13,7 @@ package struct ConnectionMemory: Sendable {
 
 /// Chooses the connections that a node closes when it is short of memory.
 ///
-/// To rank a connection, this type adds two totals: the memory of all connections of the same user, and the memory of
+/// Connections are ranked by the sum of two numbers: the memory of all connections of the same user, and the memory of
 /// all connections from the same address. So a client cannot hide by spreading its memory over many connections, many
 /// users or many addresses. The largest connections of a user are closed first.
 package enum EvictionOrder {
@@ -49,9 +49,10 @@ package enum EvictionOrder {
         var owners: [QuotaOwner: Int] = [:]
         var addresses: [NetworkAddress?: Int] = [:]
         var scores: [(index: Int, score: Int)] = []
-        // A connection's score is the memory of its user plus the memory of its address. Both sums leave out larger
-        // connections, because those are closed first. So go from the smallest connection to the largest, and keep
-        // running totals.
+        // A connection's score is the sum of two totals: the memory used by all connections of the same user, and the
+        // memory used by all connections from the same address. The totals leave out connections larger than this one,
+        // because those will be closed first. The loop therefore starts with the smallest connection, and adds up the
+        // memory as it goes.
         for index in connections.indices.sorted(by: { connections[$0].bytes < connections[$1].bytes }) {
             let connection = connections[index]
             let ofOwner = owners[connection.owner, default: 0] + connection.bytes
@@ -74,8 +75,8 @@ package enum EvictionOrder {
 /// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
 /// cause of the shortage.
 ///
-/// An emergency occurs when memory use exceeds the limit by an eighth. The next one occurs only if memory use grows
-/// again. Otherwise, a node whose memory is full of topics would keep closing connections in vain.
+/// An emergency occurs when memory use exceeds the limit by an eighth. Closing connections may not help, for example if
+/// topics fill the memory. So a second emergency occurs only if memory use grows again.
 package struct MemoryEmergency {
     private let limit: Int
     /// The lowest memory use measured since the last emergency, in bytes. It is 0 until the first emergency.
@@ -86,7 +87,7 @@ package struct MemoryEmergency {
     /// An emergency can begin only when the process uses more than this many bytes of memory.
     var threshold: Int { limit + limit / 8 }
 
-    /// Returns whether a new emergency begins, given that the process now uses `used` bytes of memory.
+    /// Returns true if a new memory emergency begins. `used` is the number of bytes that the process uses now.
     package mutating func isReached(at used: Int) -> Bool {
         lowest = min(lowest, used)
         guard used > threshold, used > lowest + limit / 32 else { return false }

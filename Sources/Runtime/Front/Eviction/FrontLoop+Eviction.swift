@@ -8,7 +8,7 @@ import WebSocket
 enum EvictionTarget: Sendable {
     /// A connection with a session.
     case client(ConnectionID)
-    /// A connection that has a channel, but had no session when it was chosen.
+    /// A connection that has a channel. It had no session when the guard decided to end it.
     case channel(any Channel)
     /// A connection that had not sent its first request when it was chosen.
     case socket(NIOLoopBound<BareSocket>)

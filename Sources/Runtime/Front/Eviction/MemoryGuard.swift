@@ -6,12 +6,12 @@ import NIOCore
 /// eviction*.
 ///
 /// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
-/// has. So the guard measures the memory of the whole process. If that exceeds the limit, the guard estimates how much
-/// each connection uses, and chooses which ones to close (``EvictionOrder``). Adding up the estimates would overstate
-/// the total, because connections share large messages.
+/// has. So the guard measures the memory of the whole process. If the process is over the limit, the guard estimates
+/// how much each connection uses, and chooses which ones to close (``EvictionOrder``). The estimates cannot replace the
+/// measurement: connections share large messages, so the sum of the estimates would be too high.
 ///
-/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This is needed when they
-/// use more memory than ``MemoryShares`` predicts, for example because topic names are unusually long.
+/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This happens when topics
+/// and rows use more memory than ``MemoryShares`` predicts, for example because topic names are unusually long.
 struct MemoryGuard: Sendable {
     /// The memory limit of the process in bytes.
     let limit: Int

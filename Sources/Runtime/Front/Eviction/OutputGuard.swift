@@ -8,7 +8,8 @@ import Model
 package struct OutputGuard {
     /// The loop measures the memory each time it has written this many bytes to its clients: 1 MiB.
     package static let measuringInterval = 1 << 20
-    /// How long an emergency lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to act.
+    /// How long a ``MemoryEmergency`` lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to
+    /// act.
     package static let emergencyLength: Duration = .seconds(1)
     /// The shortest time between two measurements of the heap, which are slow.
     private static let heapInterval: Duration = .milliseconds(100)
@@ -29,7 +30,7 @@ package struct OutputGuard {
         self.heapInUse = heapInUse
     }
 
-    /// Counts written bytes, and returns whether there is an emergency.
+    /// Counts the bytes that the loop has written. Returns whether the node is in a ``MemoryEmergency``.
     ///
     /// - Parameter measure: returns the resident memory of the process in bytes.
     package mutating func isInEmergency(

@@ -13,8 +13,8 @@ import Model
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
-    /// A client with this many entries in its backlog is disconnected. The limit is needed because congestion does not
-    /// stop notices, such as those about changed permissions.
+    /// A client with this many entries in its backlog is disconnected. The limit is needed because even a congested
+    /// client keeps getting notices, for example about changed permissions.
     fileprivate static let entryLimit = 250_000
     /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB before compression. A
     /// larger message is still written whole.
@@ -90,9 +90,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Pass this notice to the protocol adapter now. Otherwise the client might subscribe again first, and the
-            // adapter would apply the old notice to the new subscription. The client still gets everything in order,
-            // because the adapter's output goes to the end of the backlog.
+            // Pass this notice to the protocol adapter now, instead of queuing it. While it was queued, the client
+            // could subscribe again, and the adapter would then apply the old notice to the new subscription. The
+            // client still gets everything in order, because the adapter's output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -121,8 +121,8 @@ extension ClientConnection {
     func discardBacklog() {
         guard let backlog, let connection else { return }
         // Newer frames for this client may be waiting in a batch that several connections share. Move those frames into
-        // the backlog, so that they are dropped too. If the client received them, its cursor would skip the dropped
-        // messages.
+        // the backlog, so that they are dropped together with the older messages. If the client received the newer
+        // frames, it would resume after them and never get the older messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

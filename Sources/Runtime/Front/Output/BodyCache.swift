@@ -24,9 +24,9 @@ package struct SharedBody {
         var (sentHead, sentTail) = (head, tail)
         if isCompressed {
             sentHead = Self.storedBlocks(head)
-            // Every compressed message ends with an empty DEFLATE block, minus that block's last four bytes (RFC 7692
-            // §7.2.1). The body ends that way too. So put the four bytes back, append `tail`, and then add the same
-            // kind of ending again.
+            // A compressed message must end with an empty DEFLATE block whose last four bytes are cut off (RFC 7692
+            // §7.2.1). The compressed body already ends that way. To continue after it, restore the four bytes and
+            // append `tail`. Then end with a new cut-off block.
             if !tail.isEmpty { sentTail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []

@@ -53,8 +53,8 @@ extension ClientConnection {
         // that output, so release it as soon as it exceeds the threshold.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if the queue is empty now. The loop may compress only a limited amount between two
-        // flushes. Without a flush, it would reach that limit and send later messages uncompressed.
+        // Request a flush even if the queue is empty now. The loop limits how much data it compresses, and only a flush
+        // resets the count. Once the limit is reached, messages are sent uncompressed.
         needsFlush()
     }
 

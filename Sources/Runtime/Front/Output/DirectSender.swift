@@ -3,7 +3,8 @@ import Broker
 /// Sends a batch of frames straight to the sockets of its subscribers, bypassing their output queues. Confined to one
 /// event loop.
 final class DirectSender {
-    /// Marks a connection that does not allow direct sends: it has queued frames, is closing, or uses TLS.
+    /// Stored in `descriptors` in place of a socket if a connection does not allow direct sends. Such a connection has
+    /// queued frames, is closing, or uses TLS.
     private static var noDirectSend: CInt { -1 }
 
     /// The socket of each connection, by connection index.

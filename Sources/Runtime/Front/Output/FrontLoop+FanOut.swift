@@ -50,8 +50,8 @@ extension FrontLoop {
         client.writeEnding(of: event.item)
     }
 
-    /// Returns the unsent batch of output that the subscribers in `list` share. Creates the batch if necessary. Returns
-    /// nil if none of these subscribers can use a batch.
+    /// Returns the batch that collects the unsent output for a list of subscribers. Creates the batch if necessary.
+    /// Returns nil if no subscriber in the list can use a batch.
     private func batch(for members: Hub.List, of list: ListID) -> SharedBatch? {
         guard members.formsInUse.contains(where: { encoder.isBatched($0) }) else { return nil }
         if let batch = batches[list] { return batch }

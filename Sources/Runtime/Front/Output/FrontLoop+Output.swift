@@ -16,8 +16,8 @@ extension FrontLoop {
         }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // The subscribers in this list may share a batch of unsent messages. Those messages were published before this
-        // connection subscribed, so it must not get them.
+        // The subscribers in this list may share a batch of unsent messages. This connection must not get those
+        // messages, because they were published before it subscribed.
         batches[list]?.exclude(connection)
     }
 

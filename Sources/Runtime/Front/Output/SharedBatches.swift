@@ -14,7 +14,8 @@ struct SharedBatches {
     private var batches: [SharedBatch?] = []
     /// The subscriber lists for which a batch was started since the last flush, oldest first.
     private var opened: [ListID] = []
-    /// For each connection, the subscriber list whose batch of messages the connection will receive at the next flush.
+    /// For each connection, the batch that it will receive at the next flush. A batch is identified by its subscriber
+    /// list.
     private var awaited: [ListID?] = []
 
     /// The unsent batch of a subscriber list; nil if the list has none.

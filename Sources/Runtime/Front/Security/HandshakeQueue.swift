@@ -13,7 +13,7 @@ import DequeModule
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// How many steps of ongoing handshakes may run in a row while a new handshake is waiting. The new handshake then
+    /// Answered handshakes may run this many steps in a row while a new handshake is waiting. The new handshake then
     /// gets one step.
     package static var answeredPerNew: Int { 3 }
 

@@ -4,7 +4,7 @@ import NIOSSL
 package struct SecuritySettings: Sendable, Equatable {
     /// The certificate chain in PEM format, starting with the node's own certificate.
     package var certificateFile: String
-    /// The private key of the node's certificate, in PEM format.
+    /// The path of the PEM file that holds the private key of the node's certificate.
     package var keyFile: String
     /// The certificate authorities that sign client certificates, in PEM format; nil if clients need no certificate.
     package var clientAuthorityFile: String?

@@ -60,8 +60,8 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
         }
     }
 
-    /// Pauses accepting if the system is out of descriptors or memory. Otherwise the loop would spin, because the
-    /// poller keeps reporting the listening socket as long as connections are waiting.
+    /// Stops accepting connections for a moment if the system is out of descriptors or memory. Without this pause, the
+    /// loop would spin: the poller keeps reporting the listening socket as long as connections are waiting.
     private func acceptFailed(with code: CInt) {
         guard code == EMFILE || code == ENFILE || code == ENOBUFS || code == ENOMEM else { return }
         poller.setReading(false, of: descriptor)

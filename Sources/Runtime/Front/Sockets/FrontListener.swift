@@ -42,7 +42,7 @@ package struct FrontListener: Sendable {
         let front = fronts[0]
         let bootstrap = ServerBootstrap(group: front.eventLoop)
             .serverChannelOption(.backlog, value: backlog)
-            // Keep the channel from accepting connections. The `Acceptor` does that.
+            // The `Acceptor` accepts the connections, so the channel must not accept them itself.
             .serverChannelOption(.autoRead, value: false)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             // Accepted sockets inherit this option.

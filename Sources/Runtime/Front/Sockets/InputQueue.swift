@@ -20,7 +20,7 @@ package struct InputQueue<Connection> {
     private var classes = Array(repeating: CostClass(), count: classCount)
     /// An index into `classes`: the cost class of the connection that ``next()`` returned most recently.
     private var current = 0
-    /// The lowest `timeUsed` of any class that has waiting connections. ``next()`` updates it.
+    /// The lowest `timeUsed` among the cost classes that have waiting connections. ``next()`` updates it.
     private var baseline = Duration.zero
 
     package init() {}

@@ -44,9 +44,9 @@ final class InputScheduler {
 
     /// Runs `work` and returns its result, or returns nil if this iteration of the loop has no time left.
     ///
-    /// This method runs for every socket read, so it measures `work` with the cheap, coarse clock. That clock advances
-    /// only every few milliseconds: most calls measure zero, and a few measure a whole clock tick. The errors cancel
-    /// out well enough in the sum.
+    /// This method runs for every socket read, so it times `work` with a cheap, coarse clock. That clock advances only
+    /// every few milliseconds. Most calls therefore measure zero, and a few measure a whole clock tick. Over many
+    /// calls, the total is accurate enough.
     @inline(__always)
     func runImmediately(_ work: () -> Int) -> Int? {
         guard immediateTime < Self.immediateLimit.nanoseconds else { return nil }

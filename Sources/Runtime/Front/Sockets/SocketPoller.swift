@@ -32,8 +32,8 @@ final class SocketPoller: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundIn = Never
 
-    /// The maximum number of sockets that the event loop serves in one iteration. If more are ready, they go first in
-    /// the next iteration.
+    /// The maximum number of sockets that the event loop serves in one iteration. Any other sockets that are ready go
+    /// first in the next iteration.
     private static let eventLimit = 1_024
 
     /// The buffer for all reads from the sockets. Its size limits one read.
@@ -50,7 +50,8 @@ final class SocketPoller: ChannelDuplexHandler {
         epoll = try checked(epoll_create1(CInt(EPOLL_CLOEXEC)), "epoll_create1")
         let counter = try checked(eventfd(0, CInt(EFD_CLOEXEC | EFD_NONBLOCK | EFD_SEMAPHORE)), "eventfd")
         defer { Glibc.close(counter) }
-        // Each time NIO reads the eventfd, its counter drops by 1. Start so high that it never reaches 0.
+        // Each time NIO reads the eventfd, its counter drops by 1. Use a huge initial value, so that the counter never
+        // reaches 0.
         try checked(eventfd_write(counter, .max - 1), "eventfd_write")
         watched = try checked(fcntl(epoll, F_DUPFD_CLOEXEC, 0), "fcntl")
         let channel = try NIOPipeBootstrap(group: eventLoop)
@@ -135,8 +136,8 @@ private func checked(_ result: CInt, _ call: String) throws -> CInt {
 }
 
 extension EventLoopFuture where Value == any Channel {
-    /// Returns the channel from this future, which must already be complete. A NIO bootstrap completes the future
-    /// synchronously when it wraps an existing descriptor on the channel's own event loop.
+    /// Returns the channel from this future, which must already be complete. Use this after a NIO bootstrap has wrapped
+    /// an existing descriptor. If the bootstrap runs on the channel's own event loop, it completes the future at once.
     func completedValue() throws -> any Channel {
         var result: Result<any Channel, any Error>?
         assumeIsolated().whenComplete { result = $0 }

@@ -92,9 +92,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// If the peer now has too many connections, one of its other connections is closed. The first choice is a
-    /// connection that has carried only handshake messages, because an attacker could have replayed those. If there are
-    /// several such connections, or none, the connection that has been silent longest is closed.
+    /// If the peer now has too many connections, this method closes one of the others. If possible, it closes one that
+    /// has carried only handshake messages, because an attacker could have replayed those. Among equal candidates, it
+    /// closes the one that has been silent longest.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

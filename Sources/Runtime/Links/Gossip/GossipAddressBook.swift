@@ -2,8 +2,8 @@ import Model
 
 /// Resolves and caches addresses. Names are looked up in the background.
 ///
-/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. A handshake message
-/// (hello) is therefore sent to every address of a name. The name is looked up again for each hello.
+/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. So the node sends
+/// each handshake message to every address of the name. It looks up the name again for each handshake message.
 final class GossipAddressBook {
     private struct Entry {
         /// The addresses in the resolver's order; empty if the name was unknown.

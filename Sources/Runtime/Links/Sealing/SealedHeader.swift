@@ -7,8 +7,8 @@ import Model
 /// - key index: 1 byte
 /// - id of the sender's process (``Boot``): 16 bytes
 ///
-/// In a handshake message (hello), a 12-byte nonce follows the header. In a data frame, an 8-byte counter follows it.
-/// Both end with the ciphertext and the authentication tag.
+/// The header is followed by a 12-byte nonce in a handshake message (hello), or by an 8-byte counter in a data frame.
+/// Then come the ciphertext and the authentication tag.
 package struct SealedHeader: Equatable, Sendable {
     /// The version that this build reads and writes.
     package static let version: UInt8 = 1

@@ -23,8 +23,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// The data came from a peer process that has no session with this node. This happens after either side restarts.
     case staleBoot
-    /// A handshake message arrived late or was replayed. The message repeats a value that this node sent earlier, but
-    /// that value is no longer valid. Since then, this node has restarted or a session has ended.
+    /// A handshake message arrived late or was replayed. A peer shows that its message is fresh by echoing a value from
+    /// this node. Here the echoed value is out of date, because this node has restarted or a session has ended.
     case staleEcho
     /// A handshake was refused, because the peer allows messages that are too large for this node to receive.
     case limitMismatch

@@ -2,7 +2,7 @@ import Model
 
 /// How a node identifies itself to its peers.
 package struct LinkIdentity: Sendable {
-    /// The maximum number of bytes that a frame needs in addition to a message's payload, for headers and metadata.
+    /// The maximum number of bytes that headers and metadata add to a message's payload in a frame.
     package static let messageEnvelope = 64 * 1024
 
     /// The node's permanent id.

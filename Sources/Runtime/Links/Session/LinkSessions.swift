@@ -33,11 +33,10 @@ package struct LinkSessions: Sendable {
 
     /// The result of processing a handshake message (hello) from a peer.
     package struct Outcome: Equatable, Sendable {
-        /// Whether the handshake message opened a session. If the peer has restarted, the new session may replace the
-        /// old one.
+        /// Whether the handshake message opened a session.
         package var opened = false
-        /// Whether the handshake message confirms an existing session. To do so, it must contain the id of this node's
-        /// current process.
+        /// Whether the handshake message confirms an existing session. This is true only if the message contains the id
+        /// of this node's current process.
         package var confirmed = false
         /// The session that was ended to make room for the new one, if any. It may be an older session with the same
         /// node, or a session with another node.
@@ -169,8 +168,9 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// Returns the ticket that a peer must send back in a handshake. On the bus, a peer may restart while this node
-    /// still has a session with it. The result is then the ticket of that old session.
+    /// Returns the ticket (challenge value) that a peer must send back in a handshake. If this node has a session with
+    /// the peer, that session's ticket is used. On the bus, this applies even if the peer has restarted since the
+    /// session began.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -200,13 +200,14 @@ package struct LinkSessions: Sendable {
 
     /// Makes room for a new session with `node`. Returns the session that was evicted, if any.
     ///
-    /// If there are too many sessions with `node`, evicts one of those. Otherwise, if there are too many sessions in
-    /// total, chooses among all sessions. It always evicts the one that has been silent longest.
+    /// If there are too many sessions with `node`, this method evicts the one that has been silent longest. Otherwise,
+    /// if there are too many sessions in total, it applies the same rule to all sessions.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // Unlike `forget`, this code can leave `defaultTicket` unchanged. The handshake used the ticket of the old
-            // session. Once that session is removed, its ticket is invalid, so nobody can replay the handshake.
+            // A replay of the old handshake must fail. `forget` ensures this by changing `defaultTicket`, but that is
+            // not needed here. The handshake used the old session's own ticket, which becomes invalid when the session
+            // is removed.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -5,8 +5,8 @@ package struct ReplayGuard: Sendable {
     package static let window: UInt64 = 1024
 
     private var highest: UInt64
-    /// A bitmap of the last 1,024 counters: bit `counter mod 1024` is set if that counter was received. Nil for the TCP
-    /// bus, where frames arrive in order.
+    /// A bitmap that says which of the last 1,024 frame counters were received. Each counter uses bit `counter mod
+    /// 1024`. Nil for the TCP bus, where frames arrive in order.
     private var taken: [UInt64]?
     /// The lowest counter that is valid in this session.
     private let first: UInt64

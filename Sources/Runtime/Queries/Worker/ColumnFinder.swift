@@ -87,8 +87,8 @@ struct ColumnFinder {
             return count + possible.count == owners.count
         }
         if count > 0 { return true }
-        // The name may refer to a message field, but also to an alias or a subquery's column. In that case, treat it as
-        // a field only if SQLite has reported the name as missing.
+        // If the name could also be an alias or a subquery's column, treat it as a message field only after SQLite has
+        // reported it as missing.
         guard let first = possible.first, isMissing || !reference.mayBeOther else { return false }
         try add(first.column, first.name, to: first.owner)
         return true

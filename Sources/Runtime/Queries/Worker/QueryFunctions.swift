@@ -91,8 +91,8 @@ enum QueryFunctions {
     private static func characterIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int
     {
         guard let first = part.first else { return 1 }
-        // A match must start at a character boundary. A UTF-8 continuation byte never starts a character, unless it is
-        // the first byte of the text.
+        // A match must start at a character boundary. So if `part` starts with a UTF-8 continuation byte, it can match
+        // only at the very start of `whole`.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
         let found = roost_find(whole.baseAddress, whole.count, part.baseAddress, part.count)
         guard found > 0 else { return found + 1 }

@@ -117,8 +117,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// Some columns hold a whole message. This set collects the top-level field names of those messages, for the
-        /// columns handled so far.
+        /// The top-level field names of the messages in earlier columns. (With `SELECT *`, a column can hold a whole
+        /// message.)
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -127,8 +127,9 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Remember this message's field names. In a join, a later column may hold another message with the
-                    // same names. Skip this work if the row has only two columns, the key and the message.
+                    // Remember this message's field names. In a join, a later message in the row may use the same
+                    // names, and its fields must then be renamed. A row with only two columns (key and message) has no
+                    // later message.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -157,7 +158,7 @@ final class QueryPlan {
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
         // In a compound query such as `UNION`, one column can mix values from several topics, so the original type is
-        // unknown. The exceptions are the key column and the message column that `*` selects.
+        // unknown. Restore the type only for the key column and the message column that `*` selects.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -159,10 +159,12 @@ struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The column has contained the number 0 or 1. After a sort, these numbers look the same as booleans.
+    /// The column has contained the number 0 or 1. Sorting turns booleans into 0 and 1 too, so the two types cannot be
+    /// told apart afterwards.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
-    /// Strings that look like an object or an array.
+    /// The column has contained a string that starts with `{` or `[`. After sorting, such a string cannot be told apart
+    /// from an object or an array.
     static let similarTexts = ColumnKinds(rawValue: 8)
 
     init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -177,19 +179,19 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Whether a byte is `{` or `[`. It takes a byte because comparing a `Character` with many combining marks takes
-    /// quadratic time.
+    /// Whether a byte is `{` or `[`. The parameter is not a `Character`, because a character with many combining marks
+    /// is very slow to compare (quadratic time).
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
-    /// Converts a value back to a boolean or to JSON. SQLite loses these two types when it sorts. Leaves the value
-    /// unchanged if its original type is uncertain.
+    /// Converts a value back to a boolean or to JSON. This is needed because SQLite forgets these two types when it
+    /// sorts rows. Leaves the value unchanged if its original type is uncertain.
     func restored(_ value: QueryValue) -> QueryValue {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
         case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
-            // Check that the text is valid JSON, because it could be a string literal from the query. SQLite sometimes
-            // reports that such a literal came from a topic's column, for example in `VALUES`.
+            // The text may not be JSON at all, so check it. It could be a string literal from the query: SQLite
+            // sometimes mistakes a literal for a topic's column, for example in `VALUES`.
             QueryValue.isValidJSON(Array(text.utf8)) ? .json(Array(text.utf8)) : value
         default: value
         }

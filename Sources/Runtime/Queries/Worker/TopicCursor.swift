@@ -70,8 +70,8 @@ final class TopicCursor {
 
     func value(of column: Int) -> ColumnValue {
         guard let row else { return .null }
-        // Count the message's bytes as work. To SQLite this call is one instruction, but finding a field can mean
-        // reading the whole message.
+        // Add the message's size to the work that the query has done. SQLite counts this call as a single instruction,
+        // but the call may have to read the whole message to find a field.
         table.progress.step(row.payload.count + (row.key?.count ?? 0))
         let value = row.value(
             of: table.columns[column].column, parsed: &parsed, numbersPartitions: table.numbersPartitions)

@@ -59,8 +59,9 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The spelling can differ: the SQL statement says `userid`, but the messages searched so far say `userId`.
-            // Other messages may really say `userid`, so try the statement's spelling first.
+            // The statement and the messages may spell a field differently. For example, the statement says `userid`,
+            // but the messages examined so far say `userId`. Look for both spellings. Try `userid` first, because other
+            // messages may have a field with exactly that name.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -60,7 +60,7 @@ struct DeliveryLedger {
         return open[ringIndex(stream, number)].remaining == 0 ? number : nil
     }
 
-    /// Records that a stream's next message is published.
+    /// Notes that a stream's next message is being published.
     /// - Parameter since: the time from which the message's latency is measured, in nanoseconds.
     mutating func publishes(_ stream: Int, since: UInt64) {
         let receivers = plan.subscribers(of: plan.streams[stream].topic)

@@ -80,7 +80,7 @@ private struct RunProgress {
     let pacing: LoadPacing
     /// The number of published messages.
     var sent = 0
-    /// When the next message is due; only for a fixed rate.
+    /// When the next message is due. Used only if the benchmark publishes at a fixed rate.
     var due: UInt64
     /// Nanoseconds between two messages; only for a fixed rate.
     let interval: UInt64

@@ -52,9 +52,10 @@ struct LoadConnection {
 
     /// Turns off delayed TCP acknowledgements. Call this when the connection has nothing more to send.
     ///
-    /// This keeps comparisons between brokers fair. Some brokers require subscribers to send requests. After a
-    /// subscriber has done so, Linux delays its acknowledgements (tcp(7), `TCP_QUICKACK`). On loopback, the kernel then
-    /// handles these acknowledgements inside the broker's `send` call. That makes the call about a third slower.
+    /// This keeps comparisons between brokers fair. Some brokers require subscribers to send requests. Once a
+    /// subscriber has sent one, Linux delays the subscriber's acknowledgements (tcp(7), `TCP_QUICKACK`). On loopback,
+    /// the kernel then handles these acknowledgements inside the broker's `send` call. That makes the call about a
+    /// third slower.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))

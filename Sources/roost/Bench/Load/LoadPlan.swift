@@ -9,7 +9,8 @@ struct LoadPlan: Equatable, Sendable {
     /// One stream for each pair of publisher and topic. The messages of a stream are numbered from 0, so that
     /// subscribers can check their order.
     let streams: [Stream]
-    /// The number of streams per topic, one for each of its publishers. A topic's streams are adjacent in `streams`.
+    /// The number of streams per topic. A stream is the sequence of messages that one publisher sends to one topic. A
+    /// topic's streams are adjacent in `streams`.
     let streamsPerTopic: Int
 
     /// One publisher's messages to one topic.

@@ -21,8 +21,8 @@ struct LiveProtocol: LoadProtocol {
                 writer.key("durability")
                 writer.string(durability)
             }
-        // Wait until this publisher's node knows the topics, which another connection has created. The request serves
-        // only as a probe: it fails while the node does not know the topic.
+        // Another connection has created the topics. Wait until the publisher's node knows them. This request is only a
+        // test: it fails until the node knows the topic.
         case .publisher: requests("get-topic-permission", topics)
         }
     }

@@ -38,8 +38,8 @@ struct ServerUsage: Equatable, Sendable {
         guard exact == 0, let stat = readFile("/proc/\(process)/stat"), let name = stat.lastIndex(of: ")") else {
             return exact
         }
-        // `utime` and `stime` are fields 14 and 15. Start counting after the last `)`, because the process name before
-        // it (field 2) may contain spaces.
+        // `utime` and `stime` are fields 14 and 15. Field 2 is the process name in parentheses, which may contain
+        // spaces. So split only the text that starts at the last `)`.
         let fields = stat[name...].split(separator: " ")
         let ticks = fields.dropFirst(12).prefix(2).compactMap { UInt64($0) }.reduce(0, +)
         return ticks * (1_000_000_000 / UInt64(sysconf(Int32(_SC_CLK_TCK))))
