@@ -48,6 +48,11 @@ package final class MessageMetadata: Equatable, Sendable {
 
     /// The maximum number of headers in a message.
     package static let headerLimit = 256
+    /// The approximate memory use of a header in addition to its text, in bytes.
+    private static let headerOverhead = 64
+
+    /// The approximate memory that the headers use, in bytes.
+    package var headerMemorySize: Int { headerBytes + headers.count * Self.headerOverhead }
 
     /// Returns nil if the message needs no metadata: it is JSON, has no headers and excludes no session.
     package convenience init?(contentType: ContentType, headers: [MessageHeader] = [], excludedSession: String? = nil) {

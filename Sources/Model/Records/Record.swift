@@ -14,7 +14,8 @@ package final class Record: Sendable {
     /// The message; nil for other records.
     package let message: Message?
     /// The memory used by the record's variable-size data, in bytes:
-    /// - A message: its payload and headers. A table row adds ``Message/formerPayload`` and its access lists.
+    /// - A message: its payload, its headers, and unusually long names and ids. A table row adds
+    ///   ``Message/formerPayload`` and its access lists.
     /// - A topic creation: the topic's groups.
     /// - Any other record: 0.
     package let payloadCount: Int
@@ -125,13 +126,24 @@ package final class Message: Sendable, Equatable {
     /// The size of the payload and the headers in bytes. Size limits and retention use this number.
     package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
 
-    /// The approximate memory use of a header in addition to its text, in bytes.
-    private static let headerOverhead = 64
+    /// How many bytes of names and ids a typical message has. Queues and caches add a fixed cost for each record, which
+    /// covers this much.
+    private static let typicalTextBytes = 128
+
+    /// The bytes of the message's names and ids that exceed ``typicalTextBytes``.
+    private var extraTextSize: Int {
+        var bytes = topic.text.utf8.count + event.utf8.count + publisher.utf8.count + source.utf8.count
+        bytes += key?.utf8.count ?? 0
+        bytes += messageID?.utf8.count ?? 0
+        bytes += excludedSession?.utf8.count ?? 0
+        return max(0, bytes - Self.typicalTextBytes)
+    }
 
     private var rowSize: Int { (row?.memorySize ?? 0) + (formerPayload?.count ?? 0) }
 
-    fileprivate var memorySize: Int {
-        size + (metadata?.headers.count ?? 0) * Self.headerOverhead + rowSize
+    /// The approximate memory that the message's variable-size data uses, in bytes.
+    package var memorySize: Int {
+        payload.count + (metadata?.headerMemorySize ?? 0) + extraTextSize + rowSize
     }
 
     /// Compares all fields except ``formerPayload``, which is not stored on disk.
