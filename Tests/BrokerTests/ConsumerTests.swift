@@ -173,6 +173,29 @@ struct ConsumerTests {
         #expect(refusals == [false, true, false, true])
     }
 
+    @Test("counts its name and its will's headers as storage, and resumes if that is full", arguments: [false, true])
+    func storageLimit(hasWill: Bool) {
+        var settings = ShardSettings()
+        settings.consumers.bytes = hasWill ? 12_000 : 2_000
+        let bench = Bench(settings: settings)
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
+        bench.create("a")
+        var will = Command.Publish(topic: topic("a"), payload: [48])
+        will.headers = (0..<100).map { MessageHeader(name: "h\($0)", value: [48]) }
+        let refusals = ["a", "b", "a"].enumerated().map { index, letter in
+            let client = bench.open(UInt32(index), Principal(user: "ann", roles: ["user"]))
+            let name = String(repeating: letter, count: hasWill ? 1 : 1_000)
+            var options = ConsumerOptions(name: name, resumes: true, expiry: .seconds(60), window: 1)
+            if hasWill { options.will = LastWill(will, delay: .seconds(60)) }
+            bench.send(.consumer(.open(options)), from: client)
+            bench.settle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+            bench.settle()
+            return bench.lines(client).contains { $0.hasPrefix("refused") }
+        }
+        #expect(refusals == [false, true, false])
+    }
+
     @Test("waits between two saves of a large record")
     func pacedSaves() {
         let client = open(0)

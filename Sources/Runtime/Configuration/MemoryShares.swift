@@ -6,6 +6,9 @@ import Journal
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
+///
+/// The limits on stored consumers also depend on the memory, but consumers have no share of their own. They use memory
+/// that the other kinds leave free.
 package struct MemoryShares {
     /// How many bytes of memory one topic uses. This assumes a name of typical length, a few messages, and a node with
     /// one event loop.
@@ -17,6 +20,9 @@ package struct MemoryShares {
     private static let rowBytes = 800
     /// The bytes needed to remember one message id.
     private static let messageIDBytes = 256
+    /// The node allows one stored consumer for this many bytes of its memory. A consumer needs only a fraction of that,
+    /// even if it grows to the 4 KiB that it may always save.
+    private static let bytesPerConsumer = 20 << 10
 
     /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
@@ -30,6 +36,10 @@ package struct MemoryShares {
     package let indexBytes: Int
     /// The memory for the names of deleted topics: ``SequencerSettings/deletedNameBytes``.
     package let deletedNameBytes: Int
+    /// The most stored consumers: ``ShardSettings/ConsumerSettings/limit``.
+    package let consumers: Int
+    /// The memory for the contents of stored consumers: ``ShardSettings/ConsumerSettings/bytes``.
+    package let consumerBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -47,6 +57,8 @@ package struct MemoryShares {
         // Allow at least 4 MiB. The cluster purges the names of deleted topics only when they take about 4 MB, so with
         // a lower limit the purge would never start.
         deletedNameBytes = max(bytes / 32, 4 << 20)
+        consumers = min(ShardSettings().consumers.limit, bytes / Self.bytesPerConsumer)
+        consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)
     }
 }
 

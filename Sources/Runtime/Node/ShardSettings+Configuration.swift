@@ -8,6 +8,7 @@ extension ShardSettings {
         messageBytes = configuration.limits.messageBytes
         if let shares = configuration.memoryShares {
             (topics.limit, topics.ceiling) = (shares.topics, shares.topicCeiling)
+            (consumers.limit, consumers.bytes) = (shares.consumers, shares.consumerBytes)
         }
         connections.subscriptions = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond

@@ -9,6 +9,13 @@ struct MemorySharesTests {
         #expect([shares.topics, shares.rows, shares.messageIDs] == [1_000_000, 1_000_000, 1_000_000])
     }
 
+    @Test("limits stored consumers by the memory")
+    func consumers() {
+        let shares = [512 << 20, 8 << 30].map { MemoryShares(bytes: $0, loops: 1) }
+        #expect(shares.map(\.consumers) == [26_214, 200_000])
+        #expect(shares.map(\.consumerBytes) == [128 << 20, 256 << 20])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)

@@ -18,6 +18,14 @@ package enum ConsumerKey: Hashable, Sendable {
     var isGroup: Bool { if case .group = self { true } else { false } }
 
     var isWildcardGroup: Bool { if case .group(let filter, _) = self { filter.exact == nil } else { false } }
+
+    /// The size of the key's names in bytes.
+    var size: Int {
+        switch self {
+        case .exclusive(let user, let name): user.count + name.count
+        case .group(let filter, let name): filter.text.utf8.count + name.count
+        }
+    }
 }
 
 /// The stored form of a consumer. The record with the highest version is the current one.
@@ -62,8 +70,12 @@ package struct ConsumerRecord: Sendable {
     /// This field is encoded last, so that older versions can ignore it.
     var rights: ConsumerRights?
 
-    /// The approximate size in bytes.
+    /// The approximate size in bytes that a write of the record costs. See also ``memorySize``.
     var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
+
+    /// The approximate memory that the record's contents use, in bytes. This leaves out the key, and the fixed cost
+    /// that every record has.
+    var memorySize: Int { snapshot.memorySize + (will?.memorySize ?? 0) + (rights?.encoded.count ?? 0) }
 
     /// Notes that no connection holds the consumer any more.
     mutating func release(at time: WallTime) {
@@ -86,6 +98,11 @@ package struct ConsumerSnapshot: Sendable {
     package init(groups: [ConsumerKey] = [], progress: [UInt8] = []) {
         (self.groups, self.progress) = (groups, progress)
     }
+
+    /// The approximate memory use of a group's key in addition to its text, in bytes.
+    private static let groupOverhead = 128
+
+    fileprivate var memorySize: Int { groups.reduce(progress.count) { $0 + Self.groupOverhead + $1.size } }
 }
 
 /// A last will that has passed all checks. Any node can publish it.
@@ -96,6 +113,15 @@ package struct StoredWill: Sendable {
     /// The topic's generation when the client's permission was checked. If the topic is deleted and created again, the
     /// will message is not published.
     let generation: UInt32
+
+    /// The memory for the will's session id and message id, in bytes. It is a constant, so that a client that
+    /// reconnects with the same will does not need more room than before.
+    private static let idBytes = 128
+
+    fileprivate var memorySize: Int {
+        let names = [draft.topic.text, draft.event, draft.key ?? "", draft.publisher].reduce(0) { $0 + $1.utf8.count }
+        return draft.payload.count + (draft.metadata?.headerMemorySize ?? 0) + names + Self.idBytes
+    }
 
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.
     func publish(to ledger: any Ledger) throws(Refusal) {

@@ -36,7 +36,7 @@ struct ConsumerTable {
 
         mutating func add(_ record: ConsumerRecord, times factor: Int) {
             count += factor
-            bytes += factor * record.size
+            bytes += factor * (record.key.size + record.memorySize)
         }
     }
 
@@ -68,9 +68,8 @@ struct ConsumerTable {
         if before == nil, usage.count >= limit.count || own.count >= limit.count / 2 {
             return .unavailable("the cluster stores at most \(limit.count) consumers, \(advice)")
         }
-        guard record.size > max(Self.smallRecord, before?.size ?? 0),
-            usage.bytes >= limit.bytes || own.bytes >= limit.bytes / 2
-        else { return nil }
+        if let before, record.memorySize <= max(Self.smallRecord, before.memorySize) { return nil }
+        guard usage.bytes >= limit.bytes || own.bytes >= limit.bytes / 2 else { return nil }
         return .unavailable("the cluster stores at most \(limit.bytes) bytes for consumers, \(advice)")
     }
 
