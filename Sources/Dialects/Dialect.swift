@@ -90,6 +90,10 @@ package protocol Dialect: AnyObject {
     /// The default implementation handles only ``Notice/event(_:)``, and encodes it with ``encoding``.
     func parts(of notice: Notice) -> EventParts?
 
+    /// Whether the request takes a right away from the client. Such a request runs at once, ahead of the client's
+    /// postponed requests. An `unsubscribe` also cancels postponed subscriptions to its topics, without a reply.
+    func isRevocation(_ request: Request) -> Bool
+
     /// Called when the timer set by ``DialectStep/wake(after:)`` fires. Returns the steps to take.
     func stepsWhenDue() -> [DialectStep]
 
@@ -135,6 +139,8 @@ extension Dialect {
     }
 
     package func stepsWhenDue() -> [DialectStep] { [] }
+
+    package func isRevocation(_ request: Request) -> Bool { false }
 
     package func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]? { nil }
 

@@ -112,6 +112,28 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
+    /// Runs a request that takes a right away (``Dialect/isRevocation(_:)``). It does not wait for other requests.
+    func revoke(with request: Request) {
+        guard let connection, stage == .open else { return }
+        if case .unsubscribe(let filters) = request.command {
+            replacePostponedRequests { postponed in
+                guard case .subscribe(let subscribe) = postponed.command, subscribe.filters == filters else {
+                    return postponed
+                }
+                return Self.rateLimitCharge
+            }
+        }
+        loop.submit([(connection, request)])
+    }
+
+    /// Replaces each postponed request with the result of `transform`.
+    func replacePostponedRequests(_ transform: (Request) -> Request) {}
+
+    /// A request that only counts against the rate limit. Whenever an additional session (``BranchID``) makes a
+    /// request, the main session submits `rateLimitCharge`. So the main session's limit covers the whole connection.
+    static let rateLimitCharge = Request(
+        reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
+
     /// Whether the event loop has postponed work for this client in order to serve other clients. Until that work is
     /// done, the session stays open and counts towards the connection limits, even if the socket closes.
     var hasPostponedWork: Bool { false }

@@ -145,6 +145,10 @@ package struct ClientInput<Request> {
     /// Stores the action that closes the connection, so that it can run after the postponed requests.
     package mutating func postpone(close action: @escaping () -> Void) { close = action }
 
+    package mutating func updateRequests(_ update: (inout Request) -> Void) {
+        for index in requests.indices { update(&requests[index]) }
+    }
+
     /// Puts unexecuted requests back at the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 

@@ -199,6 +199,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         submit(&requests, mayPostpone: true)
     }
 
+    override func replacePostponedRequests(_ transform: (Request) -> Request) {
+        input.updateRequests { entry in
+            if let (session, request) = entry.request { entry = .request((session, transform(request))) }
+        }
+    }
+
     /// Submits the next batch of postponed requests, or performs the next postponed step.
     private func runNextPostponed(mayPostpone: Bool) {
         let next = input.removeNextRequests { $0.request != nil }
@@ -280,6 +286,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     ) {
         guard let connection, stage == .open else { return }
         switch step {
+        case .request(let request) where dialect.isRevocation(request):
+            submit(&requests, mayPostpone: true)
+            revoke(with: request)
         case .request(let request):
             append(request, of: connection, to: &requests)
         case .open(let branch, let form):
@@ -322,11 +331,6 @@ class DuplexConnection: ClientConnection, ScheduledInput {
                 loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.performDueSteps() })
         }
     }
-
-    /// A request that only counts against the rate limit. Whenever an additional session (``BranchID``) makes a
-    /// request, the main session submits `rateLimitCharge`. So the main session's limit covers the whole connection.
-    private static let rateLimitCharge = Request(
-        reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
     private func performDueSteps() {
         dueTimer = nil

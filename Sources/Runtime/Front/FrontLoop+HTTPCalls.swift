@@ -86,6 +86,11 @@ final class PostponedRequests: ScheduledInput {
         return true
     }
 
+    /// Replaces each request with the result of `transform`.
+    func replace(_ transform: (Request) -> Request) {
+        requests = requests.map { ($0.connection, transform($0.request)) }
+    }
+
     /// Submits the requests, unless the session has ended.
     func runTurn() {
         let due = exchange(&requests, with: [])

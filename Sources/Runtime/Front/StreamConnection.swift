@@ -54,6 +54,8 @@ final class StreamConnection: ClientConnection {
         submit(requests.map(\.request), of: connection)
     }
 
+    override func replacePostponedRequests(_ transform: (Request) -> Request) { postponed?.replace(transform) }
+
     private func submit(_ requests: [Request], of connection: ConnectionID) {
         if let waiting = loop.submit(requests, of: connection) { postponed = waiting }
     }
@@ -98,6 +100,7 @@ final class StreamConnection: ClientConnection {
             guard stage == .open, let connection else { return }
             switch step {
             case .send(let text): writeOrHold(text)
+            case .request(let request) where stream.isRevocation(request): revoke(with: request)
             case .request(let request): if postponed?.append(request) != true { submit([request], of: connection) }
             case .close(let code, let reason): close(code: code, reason)
             case .wake(let delay):

@@ -61,6 +61,15 @@ package final class CentrifugoConversation: Dialect {
         return .failure(.authenticationRequired)
     }
 
+    /// The client's own `unsubscribe` counts too. After it, this adapter no longer knows the subscription, so neither
+    /// the backend nor an expired token could end it.
+    package func isRevocation(_ request: Request) -> Bool {
+        switch request.command {
+        case .unsubscribe, .assume: true
+        default: false
+        }
+    }
+
     package func closeCode(for code: UInt16, reason: String) -> UInt16 {
         let translated: CentrifugoError.Code? =
             switch code {
@@ -332,6 +341,10 @@ package final class CentrifugoConversation: Dialect {
             return
         }
         switch instruction.action {
+        // The close may be waiting behind the client's postponed requests. Do not let the subscription live that long.
+        case .inChannel(let name, .serverUnsubscribe) where outbox.isClosed:
+            guard let channel = try? CentrifugoChannel(name, identity.settings) else { return }
+            subscriptions.end(channel.topic, .final, &outbox)
         case .inChannel(let name, let action):
             run(CentrifugoCommand(id: 0, action: .inChannel(name, action), size: payload.count))
         case .disconnect(let code, let reason): outbox.close(code: code, reason: reason)
