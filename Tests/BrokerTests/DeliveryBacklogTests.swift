@@ -168,6 +168,26 @@ struct DeliveryBacklogTests {
         #expect(order == [5, 9, 2] && inputs.isEmpty)
     }
 
+    @Test("delivers nothing past the record that a waiting input needs")
+    func heldRecords() {
+        let start = bench.ledger.lastSequence
+        submit(burst, from: publisher)
+        bench.shard.holdRecords(after: start + 4)
+        for _ in 0..<3 { step() }
+        #expect(received() == [1, 2, 3, 4] && bench.shard.isDeliveryHeld)
+        bench.shard.holdRecords(after: nil)
+        finish()
+        #expect(received() == Array(5...30))
+    }
+
+    @Test("does not skip unread messages past the record that a waiting input needs")
+    func heldUnreadRecords() {
+        let last = bench.ledger.lastSequence + 2
+        bench.shard.holdRecords(after: last)
+        submit(Array(repeating: .publish(.init(topic: topic("quiet"), payload: [49])), count: 9), from: publisher)
+        #expect(bench.shard.deliveredThrough == last)
+    }
+
     @Test("limits the bytes of waiting inputs")
     func waitingBytes() {
         var inputs = WaitingInputs()

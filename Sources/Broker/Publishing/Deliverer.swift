@@ -18,12 +18,17 @@ final class Deliverer: RecordDeliverer {
     private let consumerHandler: ConsumerHandler
     private let topicUpdater: TopicUpdater
     private var backlog: DeliveryBacklog
+    private let fence: DeliveryFence
+    /// The local sequence number of the last record that the oldest waiting input needs. See ``WaitingInputs``.
+    private var inputLimit = UInt64.max
 
     init(
         context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds,
         retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
-        groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int
+        groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int,
+        fence: DeliveryFence
     ) {
+        self.fence = fence
         self.context = context
         self.consumers = consumers
         self.monitoring = monitoring
@@ -63,7 +68,7 @@ final class Deliverer: RecordDeliverer {
     /// (`isBehind` is false).
     private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
         backlog.fill(with: (batch, false))
-        deliverBacklog(upTo: backlog.receiversPerStep, &turn)
+        deliverStep(&turn)
     }
 
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
@@ -71,17 +76,18 @@ final class Deliverer: RecordDeliverer {
 
     /// Delivers the backlog and then `batch`. `batch` must hold everything that was in the mailbox.
     func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
-        deliverBacklog(upTo: .max, &turn)
+        deliverBacklog(upTo: .max, through: .max, &turn)
         backlog.fill(with: (batch, false))
-        deliverBacklog(upTo: .max, &turn)
+        deliverBacklog(upTo: .max, through: .max, &turn)
     }
 
     /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`.
-    private func deliverBacklog(upTo receiverLimit: Int, _ turn: inout Turn) {
+    /// Delivers no record after the local sequence number `last`.
+    private func deliverBacklog(upTo receiverLimit: Int, through last: UInt64, _ turn: inout Turn) {
         let batch = backlog.records
         var touched: [TopicIndex] = []
         var next = backlog.start
-        while next < batch.count, turn.servedReceivers < receiverLimit {
+        while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
             let item = batch[next]
             next += 1
             guard item.sequence > context.topics.deliveredThrough else { continue }
@@ -93,7 +99,7 @@ final class Deliverer: RecordDeliverer {
             deliver(item, message, topic, &turn)
             if context.topics[topic].isUnread {
                 if next < batch.count, !inspectsAllMessages {
-                    next = context.topics.skipUnreadMessages(in: batch, from: next)
+                    next = context.topics.skipUnreadMessages(in: batch, from: next, through: last)
                 }
             } else if context.topics[topic].hasSilent || context.topics[topic].hasSelective, touched.last != topic {
                 touched.append(topic)
@@ -193,5 +199,15 @@ final class Deliverer: RecordDeliverer {
     }
 
     /// Delivers records from the backlog, up to the work limit of one step.
-    func deliverStep(_ turn: inout Turn) { deliverBacklog(upTo: backlog.receiversPerStep, &turn) }
+    func deliverStep(_ turn: inout Turn) {
+        if hasBacklog { deliverBacklog(upTo: backlog.receiversPerStep, through: limit, &turn) }
+    }
+
+    func holdRecords(after sequence: UInt64?) { inputLimit = sequence ?? .max }
+
+    /// Whether the next record in the backlog must wait for an input.
+    var isHeld: Bool { hasBacklog && backlog.records[backlog.start].sequence > limit }
+
+    /// Read this after taking records from the mailbox, because the fence may rise at any time.
+    private var limit: UInt64 { min(inputLimit, fence.limit) }
 }

@@ -144,13 +144,19 @@ final class SessionHandler {
             let reason = "the request has \(size) bytes; it may have at most \(UserInstruction.byteLimit)"
             return turn.refuse(.invalidMessage(reason), connection, reference)
         }
-        context.sendToAllLoops(.instruction(instruction), &turn)
+        for node in context.peers.reachable { turn.emit(.peerMessage(.instruction(instruction), to: node, loop: 0)) }
+        // Do not rely on loop 0 to pass the instruction on. If that loop is busy, it would do so only after the reply.
+        var local = instruction
+        local.isSentToEachLoop = true
+        for loop in 0..<context.location.loops {
+            turn.emit(.peerMessage(.instruction(local), to: context.location.origin.node, loop: loop))
+        }
         context.sessions[sessionIndex].deferReply()
         instructions.append(connection, reference, &turn)
     }
 
     func distribute(_ instruction: UserInstruction, _ turn: inout Turn) {
-        context.forwardToOtherLoops(.instruction(instruction), &turn)
+        if !instruction.isSentToEachLoop { context.forwardToOtherLoops(.instruction(instruction), &turn) }
         for index in context.sessions.sessions(of: instruction.user, upTo: context.sessions.count(of: instruction.user))
         where context.sessions[index].dialect == instruction.dialect && context.sessions[index].root == nil {
             turn.emit(.notify(context.sessions[index].connection, .instruction(instruction.payload)))

@@ -9,6 +9,8 @@ package struct UserInstruction: Sendable {
     package let dialect: String
     /// What to do, in a format that the protocol defines.
     package let payload: [UInt8]
+    /// Whether the sender has passed the instruction to every event loop of this node. Not sent to other nodes.
+    var isSentToEachLoop = false
 
     /// The maximum size of the user's name and the payload together, in bytes.
     package static let byteLimit = 65_536

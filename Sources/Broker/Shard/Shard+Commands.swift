@@ -212,6 +212,13 @@ extension Shard {
 
     /// Whether the shard has taken records from the mailbox that it has not delivered yet.
     package var hasBacklog: Bool { deliverer.hasBacklog }
+
+    /// Stops deliveries after the record with this local sequence number, so that they do not overtake the
+    /// ``WaitingInputs``. Pass nil when no input waits.
+    package func holdRecords(after sequence: UInt64?) { deliverer.holdRecords(after: sequence) }
+
+    /// Whether the next record must wait for an input. See ``holdRecords(after:)`` and ``DeliveryFence``.
+    package var isDeliveryHeld: Bool { deliverer.isHeld }
 }
 
 extension Command {

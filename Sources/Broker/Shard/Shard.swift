@@ -51,10 +51,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///     number are on disk.
     ///   - receiversPerStep: limits how much is delivered at a time (see ``DeliveryBacklog``); unlimited by default. If
     ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
+    ///   - fence: lets other threads hold back new records.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max
+        deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence()
     ) {
         precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
         precondition(
@@ -111,7 +112,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         deliverer = Deliverer(
             context: context, consumers: consumers, monitoring: monitoring, feeds: feeds, retained: retained,
             numbering: numbering, consumerSender: consumerSender, groups: groups, consumerHandler: consumerHandler,
-            topicUpdater: topicUpdater, receiversPerStep: receiversPerStep)
+            topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence)
         publisher = Publisher(
             context: context, acknowledger: acknowledger, monitoring: monitoring, retained: retained,
             rowDeletions: rowDeletions, presence: presence, validator: validator, deliverer: deliverer)

@@ -10,6 +10,9 @@ import Model
 /// shard has delivered that record, which can take many steps (``DeliveryBacklog``).
 ///
 /// Inputs run in arrival order. Records that arrive after an input do not make it wait longer.
+///
+/// Those later records must not overtake the input either. Otherwise a new queue group would miss its first messages.
+/// So the loop passes ``nextSequence`` to ``Shard/holdRecords(after:)``.
 package struct WaitingInputs {
     /// The maximum number of waiting inputs. At this limit, the event loop delivers all pending records without
     /// pausing, so that the inputs have nothing left to wait for.
@@ -24,6 +27,9 @@ package struct WaitingInputs {
     package init() {}
 
     package var isEmpty: Bool { inputs.isEmpty }
+
+    /// The local sequence number of the last record that the oldest input needs; nil if no input waits.
+    package var nextSequence: UInt64? { inputs.first?.sequence }
 
     package var isFull: Bool { inputs.count >= Self.limit || bytes >= Self.byteLimit }
 
@@ -47,8 +53,14 @@ package struct WaitingInputs {
 extension PeerMessage {
     /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. An acknowledgement depends on
     /// no record. If it waited, its timeout could expire, and the message would be delivered again.
+    ///
+    /// An instruction may take a right away, so it must not wait either. Any request that it causes is checked like a
+    /// client's request.
     package var skipsWaitingInputs: Bool {
-        if case .deliveryAcknowledged = self { true } else { false }
+        switch self {
+        case .deliveryAcknowledged, .instruction: true
+        default: false
+        }
     }
 
     /// Returns the local sequence number of the last record that a shard must deliver before it handles this message.

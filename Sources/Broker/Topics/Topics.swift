@@ -51,10 +51,11 @@ package struct Topics {
     /// than normal delivery. Starts at the index `start`, and stops at the first record that needs normal delivery.
     ///
     /// - Returns: the index of that record, or the end of the batch.
-    mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int) -> Int {
+    mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int, through last: UInt64) -> Int {
         for next in start..<batch.count {
             let (sequence, record) = (batch[next].sequence, batch[next].record)
-            guard sequence > deliveredThrough, let message = record.message, let topic = index(of: message.topic),
+            guard sequence > deliveredThrough, sequence <= last, let message = record.message,
+                let topic = index(of: message.topic),
                 states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
             else { return next }
             deliveredThrough = sequence

@@ -105,7 +105,7 @@ package final class FrontLoop {
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
             heads: start.heads, deliveredThrough: start.deliveredThrough,
-            receiversPerStep: DeliveryTurn.receiversPerStep)
+            receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence)
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -285,16 +285,24 @@ package final class FrontLoop {
             if shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects) { hadRecords = true }
             executeEffects()
             now = settings.clock()
-            while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
-                input()
+            while runWaitingInput() {
                 now = settings.clock()
                 if now.monotonic > end { break }
             }
-        } while shard.hasBacklog && now.monotonic <= end
+        } while shard.hasBacklog && !shard.isDeliveryHeld && now.monotonic <= end
         isDelivering = false
         let isOver = turn.end(at: now.monotonic)
         if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
         return hadRecords
+    }
+
+    /// Runs the oldest waiting input if it is ready, and returns whether it did.
+    private func runWaitingInput() -> Bool {
+        guard let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) else { return false }
+        input()
+        // Release the later records only now, because the input itself can start a delivery.
+        shard.holdRecords(after: waitingInputs.nextSequence)
+        return true
     }
 
     private func scheduleDelivery(afterPause: Bool) {
@@ -319,14 +327,20 @@ package final class FrontLoop {
     ///   ``WaitingInputs``. Pass 0 if the data is already limited elsewhere.
     @inline(__always)
     private func afterDelivering(through sequence: UInt64, bytes: Int = 0, _ input: @escaping () -> Void) {
+        // A loop that keeps up needs only one step, so the input rarely has to wait.
+        if shard.deliveredThrough < sequence, waitingInputs.isEmpty, !isBehind, !isDeliveryDue {
+            polling.stop()
+            shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: settings.clock(), into: &effects)
+            executeEffects()
+        }
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
         waitingInputs.append(needing: sequence, bytes: bytes, input)
-        if waitingInputs.isFull {
-            shard.deliver(ledger.drainMailbox(), at: settings.clock(), into: &effects)
+        shard.holdRecords(after: waitingInputs.nextSequence)
+        while waitingInputs.isFull {
+            if runWaitingInput() { continue }
+            guard !shard.isDeliveryHeld, shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
+            else { break }
             executeEffects()
-            while waitingInputs.isFull, let next = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
-                next()
-            }
         }
         if !isDeliveryDue { deliver() }
     }
@@ -442,9 +456,14 @@ package final class FrontLoop {
         }
     }
 
-    func presenceChanged(_ events: [PresenceEvent]) {
+    /// - Parameter sequence: the node's last local sequence number when the events were sent to this loop. The events
+    ///   do not wait for later records.
+    func presenceChanged(_ events: [PresenceEvent], sentAt sequence: UInt64 = .max) {
         webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
-        afterTopicChanges(bytes: events.reduce(0) { $0 + $1.entry.state.count }) { [self] in enqueuePresence(events) }
+        let bytes = events.reduce(0) { $0 + $1.entry.state.count }
+        afterDelivering(through: min(ledger.lastTopicChange, sequence), bytes: bytes) { [self] in
+            enqueuePresence(events)
+        }
     }
 
     private func enqueuePresence(_ events: [PresenceEvent]) {
@@ -498,7 +517,10 @@ package final class FrontLoop {
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
-        if peerMessage.skipsWaitingInputs { return route(peerMessage) }
+        if peerMessage.skipsWaitingInputs {
+            port.payloads.release(reserved)
+            return route(peerMessage)
+        }
         afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in
             port.payloads.release(reserved)
             route(peerMessage)

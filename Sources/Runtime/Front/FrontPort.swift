@@ -15,6 +15,7 @@ package struct FrontPort: Sendable {
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
+    let fence = DeliveryFence()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
     package static func start(
@@ -25,6 +26,7 @@ package struct FrontPort: Sendable {
         let poller = try SocketPoller(on: eventLoop)
         let port = FrontPort(index: index, eventLoop: eventLoop, loop: NIOLoopBoundBox(nil, eventLoop: eventLoop))
         let start = services.register(port, loop: index)
+        port.fence.follow(start.lastSequence)
         let loop = FrontLoop(
             index: index, eventLoop: eventLoop, poller: poller, port: port, start: start, settings: settings,
             shardSettings: shardSettings, access: access, services: services, authentication: authentication,
@@ -42,6 +44,16 @@ package struct FrontPort: Sendable {
     func run(_ body: @escaping @Sendable (FrontLoop) -> Void) {
         eventLoop.execute { [loop] in
             if let loop = loop.value { body(loop) }
+        }
+    }
+
+    /// Schedules `body` on the loop, ahead of all records that the node receives from now on. `body` gets the local
+    /// sequence number of the last earlier record.
+    private func runBeforeNewRecords(_ body: @escaping @Sendable (FrontLoop, UInt64) -> Void) {
+        let position = fence.raise()
+        run { [fence] loop in
+            body(loop, position)
+            fence.lower(position)
         }
     }
 
@@ -69,12 +81,20 @@ package struct FrontPort: Sendable {
 
     /// Tells the loop about presence events from any node: joins, leaves, state changes, and the start or end of
     /// typing.
-    package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
+    package func presenceChanged(_ events: [PresenceEvent]) {
+        // A new member of a group must get the messages that are published after it has joined.
+        guard events.contains(where: { [.groupMember, .sharingConsumer].contains($0.key.scope.kind) }) else {
+            return run { $0.presenceChanged(events) }
+        }
+        runBeforeNewRecords { $0.presenceChanged(events, sentAt: $1) }
+    }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
     /// If too many bytes already wait for the loop, the message is refused (``PayloadBudget``).
     package func deliver(_ peerMessage: PeerMessage) {
         switch payloads.admit(peerMessage) {
+        case .admitted(.instruction(let instruction), let reserved):
+            runBeforeNewRecords { loop, _ in loop.deliver(.instruction(instruction), reserved: reserved) }
         case .admitted(let message, let reserved): run { $0.deliver(message, reserved: reserved) }
         case .declined(let answer, let node, let sender):
             run { $0.services.send(answer, to: node, loop: sender, from: $0.index) }
@@ -88,7 +108,7 @@ package struct FrontPort: Sendable {
     package func peersChanged(_ peers: LivingPeers) { run { $0.peersChanged(peers) } }
 
     /// Replaces the roles and their permissions.
-    package func setAccess(_ policy: AccessPolicy) { run { $0.setAccess(policy) } }
+    package func setAccess(_ policy: AccessPolicy) { runBeforeNewRecords { loop, _ in loop.setAccess(policy) } }
 
     /// Replaces the keys, users and rules that authenticate new connections.
     func setAuthentication(_ authentication: Authentication) { run { $0.authentication = authentication } }

@@ -151,12 +151,15 @@ package struct LoopStart {
     package let topics: [TopicDefinition]
     package let heads: [TopicName: Cursor]
     package let deliveredThrough: UInt64
+    /// Reads the node's last local sequence number, from any thread. See ``DeliveryFence``.
+    package let lastSequence: @Sendable () -> UInt64
 
     package init(
         ledger: any Ledger, location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [],
         heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0
+        deliveredThrough: UInt64 = 0, lastSequence: @escaping @Sendable () -> UInt64 = { .max }
     ) {
+        self.lastSequence = lastSequence
         self.ledger = ledger
         self.location = location
         self.topics = topics

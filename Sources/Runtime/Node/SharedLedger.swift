@@ -153,7 +153,8 @@ package final class SharedLedger: Sendable {
             return LoopStart(
                 ledger: LoopLedger(shared: self, loop: loop),
                 location: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
-                topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence)
+                topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence,
+                lastSequence: { [weak self] in self?.read { $0.sequence } ?? .max })
         }
     }
 

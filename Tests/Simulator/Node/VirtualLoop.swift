@@ -119,6 +119,7 @@ final class VirtualLoop {
         afterEffects { loop in
             if loop.waitingInputs.isEmpty, loop.shard.deliveredThrough >= sequence { return input(loop) }
             loop.waitingInputs.append(needing: sequence) { [unowned loop] in input(loop) }
+            loop.shard.holdRecords(after: loop.waitingInputs.nextSequence)
             loop.deliver()
         }
     }
@@ -196,7 +197,10 @@ final class VirtualLoop {
             shard.deliver(Array(ledger.drainMailbox().dropFirst()), at: now, into: &effects)
         }
         shard.deliverStep(takingAtMost: .max, at: now, into: &effects)
-        while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) { input() }
+        while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
+            input()
+            shard.holdRecords(after: waitingInputs.nextSequence)
+        }
         for entry in exchange(&postponed, with: []) {
             submit(entry.requests, of: entry.session, arrival: entry.arrival)
         }
