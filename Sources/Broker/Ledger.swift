@@ -1,11 +1,13 @@
 import Model
 
-/// The interface through which a shard uses the node's sequencer. The sequencer puts all records of the node in one
-/// order, and assigns offsets to new messages.
+/// The interface through which an event loop's broker (a shard) uses the node's sequencer. The sequencer puts all
+/// records of the node in one order, and assigns offsets to new messages.
 ///
 /// In production, all event loops share the sequencer, and a lock protects it. The simulator uses the same sequencer
-/// without the lock. Each loop has a *mailbox*: a queue that receives every record, whether a local loop or a peer
-/// wrote it. The records in a mailbox are ordered by local sequence number.
+/// without the lock.
+///
+/// Each loop has a *mailbox*: a queue that receives every record, whether it was written on this node or on a peer. The
+/// records in a mailbox are ordered by local sequence number.
 package protocol Ledger: AnyObject {
     /// This node's id and current epoch. Only this process assigns offsets in the partitions with this id and epoch.
     var origin: Origin { get }
@@ -33,8 +35,8 @@ package protocol Ledger: AnyObject {
     /// Changes a topic's settings.
     ///
     /// - Parameters:
-    ///   - known: the topic definition against which the caller checked the client's permission. If the topic's
-    ///     permissions have changed since then, the change is refused. Pass nil to skip this check.
+    ///   - known: the topic definition that the caller used to authorize the client. The change is refused if the topic
+    ///     now has different permissions. Pass nil to skip this check.
     ///   - isByOwnerOrAdmin: whether the user is the topic's owner or an admin. If two users revoke permissions
     ///     concurrently, the owner or admin wins.
     func changeTopic(
@@ -53,8 +55,8 @@ package protocol Ledger: AnyObject {
     /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:isByOwnerOrAdmin:)``.
     func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal>
 
-    /// Returns the position of the latest registry record received from the node `origin`, or 0 if there is none. The
-    /// registry holds topics, cluster members and schedules.
+    /// Returns the position of the latest registry record that this node has received from `origin`, or 0 if there is
+    /// none. Registry records describe topics, cluster members and schedules.
     func registryPosition(of origin: Origin) -> UInt64
 
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
@@ -100,12 +102,13 @@ package protocol Ledger: AnyObject {
 }
 
 extension Ledger {
-    /// The default for ledgers without a cluster.
+    /// By default, a ledger has no cluster, so this node is the only member.
     package var memberCount: Int { 1 }
 
     package var topicCount: Int { 0 }
 
-    /// The default for ledgers without a cluster.
+    /// Returns 0. This default is for ledgers that are not part of a cluster, and so receive no records from other
+    /// nodes.
     package func registryPosition(of origin: Origin) -> UInt64 { 0 }
 
     /// Changes a topic's settings unconditionally.
@@ -131,19 +134,21 @@ extension Ledger {
         }
     }
 
-    /// By default, all peers are assumed to run the same version as this node.
+    /// The oldest version of the wire format that a live member uses. This default implementation assumes that all
+    /// peers run the same version as this node.
     package var lowestWireVersion: UInt8 { WireVersions.spoken.highest }
 
-    /// The default for ledgers that do not remember deleted topics.
+    /// Always returns 0. This default implementation suits ledgers that do not remember deleted topics.
     package func deletedGeneration(of name: TopicName) -> UInt32 { 0 }
 
     /// Ignores `count` and returns the whole mailbox. This default implementation suits ledgers with small mailboxes.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
 
-    /// Always false by default, which is correct for a ledger with only one event loop.
+    /// By default, a ledger never reports a backlog of topic changes. This is correct if it has only one event loop.
     package var hasTopicChangeBacklog: Bool { false }
 
-    /// Does nothing by default, because a ledger with only one event loop does not need the count.
+    /// Does nothing by default. Only a ledger that serves several event loops needs to know their numbers of wildcard
+    /// subscriptions.
     package func setWildcardCount(_ count: Int) {}
 
     /// The default for ledgers that defer no work.
@@ -171,10 +176,10 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// For a dead-letter topic, the topic that its failed messages come from. Nil for other topics.
+    /// The topic in which the messages failed, if the new topic is a dead-letter topic. Otherwise nil.
     ///
-    /// Creation fails if the source topic has been deleted. The new topic gets a generation number at least as high as
-    /// the source's.
+    /// The dead-letter topic cannot be created if `source` has been deleted. Its generation number will be at least as
+    /// high as that of `source`.
     package let source: TopicDefinition?
 
     package init(

@@ -10,8 +10,9 @@ package struct ControlPlane {
     package private(set) var replication: Replication
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to disconnect from removed members; nil if there is nothing to do. The node sets this time once a member's
-    /// removal is on disk. The initial value is zero, so a restarted node disconnects from removed members at once.
+    /// When to disconnect from members that were removed from the cluster; nil if there is nothing to do. The node sets
+    /// this time once a removal is on disk. The initial value lies in the past, so a restarted node disconnects from
+    /// them at once.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that was last sent to the event loops, or nil if the list must be resent.
     private var toldPeers: UInt64?
@@ -21,8 +22,8 @@ package struct ControlPlane {
     /// Whether another member has confirmed this node's removal. Only set while this node is leaving the cluster.
     package private(set) var isReleased = false
 
-    /// How long the connection to a removed member stays open after the removal is synced. This gives the member time
-    /// to learn that its removal was acknowledged.
+    /// How long this node stays connected to a removed member after syncing the removal record to disk. The delay lets
+    /// this node's confirmation reach the removed member.
     private static let removalGracePeriod: Duration = .milliseconds(250)
 
     package init(membership: Membership, replication: Replication) {
@@ -32,8 +33,8 @@ package struct ControlPlane {
 
     /// An event that the control plane must process.
     package enum Input: Sendable {
-        /// Membership has been updated. Carries the new state and the effects of the update. Some effects ask to send a
-        /// packet or a handshake message; the caller has already performed those.
+        /// The membership protocol has a new state. The case carries that state and the effects of the change. The
+        /// caller has already performed the effects that send a packet or a handshake message.
         indirect case membership(Membership, [MembershipEffect])
         /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
@@ -121,9 +122,9 @@ package struct ControlPlane {
                 peer.origins.filter { peer[$0, .system] > held[$0, .system] }
             })
         guard behind.isEmpty else {
-            // To measure progress, add the number of records received to the number of known topics. Ordinary messages
-            // count as records too, because they arrive in the same stream as changes to the registry. The topics are
-            // needed because a snapshot adds topics without adding records.
+            // Progress is the number of records received plus the number of known topics. The records include ordinary
+            // messages, because those arrive in the same stream as changes to the registry. Topics are counted so that
+            // a snapshot shows as progress too: it adds topics, but no records.
             let positions = behind.flatMap(held.positions(of:))
             return .fetching(progress: positions.reduce(UInt64(topics), &+))
         }

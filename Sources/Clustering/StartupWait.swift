@@ -25,8 +25,8 @@ package struct StartupWait {
     /// How long a starting node keeps looking for more peers. The first peers that it finds may have just started too,
     /// and have outdated metadata. An up-to-date peer can take up to 1 s to notice this node.
     private static let furtherPeersLimit = Duration.milliseconds(1_500)
-    /// How long a starting node waits for a live peer's list of records. The timer restarts whenever the node receives
-    /// records that it was missing.
+    /// How long a starting node waits for a live peer to report which records the peer has. The timer restarts whenever
+    /// the starting node receives records that it was missing.
     private static let laneLimit = Duration.seconds(5)
     /// How long the node waits for the next missing record to arrive. This is long enough to repeat a failed request.
     private static let stallLimit = Duration.seconds(10)

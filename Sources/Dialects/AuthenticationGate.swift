@@ -32,11 +32,11 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Checks a message from an unauthenticated client. For a forbidden message, returns a request that makes the
-    /// broker reply with `authenticationRequired`.
+    /// Checks whether an unauthenticated client may send this message. If not, returns a request to submit to the
+    /// broker in place of the message. The broker answers that request with the error `authenticationRequired`.
     ///
-    /// Returns nil if the message may pass. Malformed messages pass too, so that the protocol handler can refuse them
-    /// in its own format.
+    /// Returns nil if the message is allowed. Also returns nil for a malformed message, so that the protocol handler
+    /// can refuse it in the protocol's own format.
     func refusal(of text: [UInt8]) -> Request? {
         guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
             let type = fields[0]?.string,

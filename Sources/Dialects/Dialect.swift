@@ -65,8 +65,8 @@ package protocol Dialect: AnyObject {
 
     /// Returns the steps for a text message.
     ///
-    /// Invalid messages must count towards the rate limit too. For them, return a `.refuse` request or a step that
-    /// reports the error (see ``NoOpMessages``).
+    /// For an invalid message, return a `.refuse` request or a step that reports the error. The message then counts
+    /// towards the client's rate limit (see ``NoOpMessages``).
     func steps(for text: [UInt8]) -> [DialectStep]
 
     /// Returns the steps for a binary message. `nil` if the protocol has only text messages: the connection is then
@@ -169,12 +169,12 @@ package protocol StreamDialect: Dialect {
     /// Bytes that clients ignore. They keep an idle connection open, and show whether it still works.
     var heartbeat: [UInt8] { get }
 
-    /// Returns the last event before the node closes the connection. The event carries the same code and reason as a
-    /// WebSocket close frame.
+    /// Encodes the event that tells the client why the node is closing the connection. `code` and `reason` mean the
+    /// same as in a WebSocket close frame.
     func closeEvent(code: UInt16, reason: String) -> [UInt8]
 }
 
-/// The parts of an HTTP request that a stream needs.
+/// The data from an HTTP request that a ``StreamDialect`` needs to stream events to the client.
 package struct StreamRequest: Sendable {
     /// Returns the percent-decoded value of a query parameter, or `nil` if it is missing.
     package let query: @Sendable (String) -> String?

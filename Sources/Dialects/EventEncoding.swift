@@ -9,7 +9,7 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The hash is precomputed, because the node may look up the encoding for every message that it delivers.
+    /// The hash of this encoding. It is computed only once, because the node may need it for every delivered message.
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool

@@ -6,7 +6,8 @@ import Model
 ///
 /// The client gets the three parts as one message.
 package struct EventParts: Sendable {
-    /// Messages of at least this size count as large: 4 KiB. Smaller messages are cheaper to copy than to share.
+    /// The minimum size of a message whose body is shared between receivers: 4 KiB. For smaller messages, copying the
+    /// body is cheaper.
     package static let threshold = 4_096
 
     package let item: Sequenced

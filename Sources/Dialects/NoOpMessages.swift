@@ -17,15 +17,15 @@ package struct NoOpMessages {
     /// Whether the connection must yield to other connections.
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
-    /// Counts the no-ops in one message from the client. `requests` are the requests in that message. Each ping and
-    /// each refused request is one no-op. A message without any requests is also one no-op.
+    /// Counts the no-ops among `requests`, which all come from one client message. Each ping and each refused request
+    /// is one no-op. An empty array also counts as one no-op.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
         for request in requests { note(request) }
     }
 
-    /// Counts the no-ops in one message from the client. `steps` is what the protocol adapter returned for that
-    /// message.
+    /// Counts the no-ops in one client message, such as pings, which give the broker no work. `steps` is the protocol
+    /// adapter's translation of the message.
     package mutating func note(_ steps: [DialectStep]) {
         var hasRequest = false
         for step in steps {
@@ -40,16 +40,16 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts a client's binary message if it gives the broker no work.
+    /// Counts the no-ops in a binary message from the client.
     ///
-    /// A message is not counted if it has bytes but produces no `steps`, because it may be the first part of a packet.
-    /// MQTT.js, for example, splits one packet into several messages.
+    /// Ignores a message that has bytes but produces no `steps`, because it may be the first part of a packet. MQTT.js,
+    /// for example, splits one packet into several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }
     }
 
-    /// Returns the number of messages to charge to the rate limit, and resets it. These messages never reached the
-    /// broker, so the caller must charge them.
+    /// Returns how many messages the caller must charge to the rate limit, and resets the count to 0. The broker cannot
+    /// charge these messages, because they contain no request and so never reach it.
     package mutating func drainCharges() -> Int { exchange(&uncharged, with: 0) }
 
     private mutating func note(_ request: Request) {

@@ -20,8 +20,8 @@ package struct ExpectedJSON: Hashable, Sendable {
 /// A value must be normalized before it is compared, and that is slow: about 0.1 s for a megabyte of small numbers. So
 /// the index caches the normalized value.
 ///
-/// Often a quick check makes normalizing unnecessary. Two values cannot be equal if they have different types, or
-/// different numbers of commas and brackets outside strings.
+/// Before it normalizes a value, the index tries a quick check. It compares the types of the two values, and counts
+/// their commas and brackets outside strings. If the types or the counts differ, the values are not equal.
 package struct JSONMembers: Sendable {
     /// A member of the JSON object, with cached data that speeds up comparisons.
     private struct Member {
@@ -29,8 +29,8 @@ package struct JSONMembers: Sendable {
         let key: Range<Int>
         let value: JSONView
         var punctuationCount: Int?
-        /// The normalized value, or nil if it is not computed yet. A value that is nested too deeply gets an empty
-        /// array, which makes every comparison fail.
+        /// The bytes of the normalized value; nil until they are computed. Empty if the value is nested too deeply.
+        /// Every comparison with such a value fails.
         var canonicalForm: [UInt8]?
     }
 

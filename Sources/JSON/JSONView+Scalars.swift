@@ -5,8 +5,8 @@ extension JSONView {
     /// an invisible character.
     package var string: String? { exactString?.streamSafe }
 
-    /// Like ``string``, but never changes the text. The result can be slow to compare or hash: a long sequence of
-    /// combining marks (such as accents) takes quadratic time.
+    /// Like ``string``, but does not break up long sequences of combining marks (such as accents). Comparing or hashing
+    /// such a sequence takes quadratic time.
     package var exactString: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
 
     /// The unescaped text of a string in UTF-8; `nil` for other types. If there are no escapes, it is a slice of

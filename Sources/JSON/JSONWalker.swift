@@ -16,7 +16,7 @@ struct JSONWalker {
     let base: UnsafePointer<UInt8>
     /// The position of the next byte.
     var position: Int
-    /// The position at which the walked value ends (exclusive).
+    /// The position just after the last byte of the JSON value.
     let end: Int
 
     /// Returns the next element of an array, or `nil` at its end. Call ``enter()`` before the first element.

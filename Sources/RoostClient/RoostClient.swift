@@ -231,12 +231,13 @@ public final class RoostClient: Sendable {
 
     // MARK: Requests
 
-    /// Sends a request to one of a topic's responders, and returns the last reply. The request is never sent twice.
+    /// Sends a request to one of a topic's responders, and waits until the responder has finished. A responder can send
+    /// several replies. The request is never sent twice.
     ///
     /// - Parameters:
     ///   - timeout: how long the responder may take.
-    ///   - onReply: called for each reply, including the last one.
-    /// - Returns: the last reply, or `nil` if the responder sent none.
+    ///   - onReply: called for each reply, including the final one.
+    /// - Returns: the final reply, or `nil` if the responder sent none.
     @discardableResult
     public func request(
         _ topic: String, _ message: some Encodable & Sendable, timeout: Duration = .seconds(30),

@@ -4,8 +4,8 @@ import Model
 package enum AccessAction: String, Sendable, CaseIterable {
     /// Subscribe and read history. Needs Read in the topic's permission mask.
     case read
-    /// Publish. In a stream, this needs the right Execute in the topic's permission mask. In a table, this needs the
-    /// right Create, Update or Delete, depending on what the message does to its row.
+    /// Publish. For a stream, the topic's permission mask must allow Execute. For a table, the mask must allow Create,
+    /// Update or Delete, depending on what the message does to its row.
     case write
     /// Receive messages as a member of a queue group, or answer a topic's requests. This takes work away from other
     /// consumers, so read access is not enough.
@@ -48,9 +48,9 @@ package struct Grant: Equatable, Sendable {
 /// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has separate
 /// rights for the topic's owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
-/// A token can restrict its user further with a `topics` claim, even if the user is an admin. The user may then create
-/// only topics that match the claim's `manage` list. The user may see metrics only if the claim's `read` list contains
-/// `#` or `$monitor`.
+/// A token's `topics` claim adds further restrictions, which apply to admins too. With this claim, a user may create a
+/// topic only if it matches the claim's `manage` list. To see metrics, the user needs `#` or `$monitor` in the claim's
+/// `read` list.
 ///
 /// Users with the `monitor` permission can read `$audit`. Nobody can write to that topic.
 package struct AccessPolicy: Equatable, Sendable {
@@ -59,9 +59,9 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// A role's topic filters can contain `{sub}`, which stands for the user's name. In other roles, such a filter
-    /// gives a Centrifugo user no rights, because that user's name comes from another application
-    /// (``Principal/isForeign``). Only in this role does `{sub}` work for Centrifugo users.
+    /// This is the only role in which `{sub}` works for Centrifugo users. In a topic filter, `{sub}` stands for the
+    /// user's name. Other roles do not trust a Centrifugo user's name, because it comes from another application
+    /// (``Principal/isForeign``).
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -95,13 +95,16 @@ package struct AccessPolicy: Equatable, Sendable {
     /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
         guard !reservations.isEmpty, !isAdmin(principal) else { return nil }
-        // All Unicode spellings of a name are the same topic. For example, the Kelvin sign is equal to the letter K.
+        // Normalize the name, because all its Unicode spellings refer to the same topic. For example, a name can be
+        // spelled with the Kelvin sign instead of the letter K.
         let name = name.composed
         return reservations.first { $0.covers(name) }
     }
 
-    /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the
-    /// topic is created. Returns nil unless the matching topic rule sets both the owner and the permission mask.
+    /// Predicts the definition that a topic will have once it is created. The node uses the prediction to check a
+    /// subscriber's access to a topic that does not exist yet.
+    ///
+    /// Returns nil if no topic rule matches the name, or if the rule lacks an owner or a permission mask.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -223,9 +226,9 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Returns the reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role: it
-    /// is enough that the topic's permission mask and the token's `topics` claim allow publishing. The mask can be
-    /// trusted, because only admins can create system topics.
+    /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role. Only
+    /// the topic's permission mask and the token's `topics` claim must allow publishing. This is safe because only
+    /// admins can create system topics.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -257,8 +260,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Whether an action is allowed on a topic.
     ///
-    /// The action must be granted explicitly, with two exceptions:
-    /// - Consuming needs `read`, and either `consume` or `write`.
+    /// Normally, the user must have been granted that action on that topic. There are two exceptions:
+    /// - To consume, the user needs two grants: `read`, and one of `consume` and `write`.
     /// - A user who may read or consume a topic may do the same with its dead-letter topic.
     ///
     /// - Parameter isNamed: whether the user's roles or token explicitly grant an action on a topic.
@@ -288,9 +291,9 @@ extension Principal {
     /// whose names start with `$`. Applications such as Pusher need the `$` groups to access their channels. The other
     /// groups are left out because the owner cannot see who is in them, and could give rights to strangers by mistake.
     ///
-    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``,
-    /// unless the client is an admin. The reason is that every client is an anonymous admin while authentication is
-    /// off. Topics from that time must not belong to all anonymous clients once authentication is switched on.
+    /// If an anonymous client creates a topic for itself, the topic also gets ``TopicDefinition/anonymousGroup``.
+    /// Anonymous admins are an exception, because every client is such an admin while authentication is off. Without
+    /// the exception, their topics would still belong to all anonymous clients after authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
         let groups = groups.filter { $0 != TopicDefinition.anonymousGroup }
         guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
@@ -331,8 +334,8 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
-    /// A special user group that marks a topic as belonging to all anonymous clients. This works only for a topic whose
-    /// owner name is empty. If such a topic does not have this group, it belongs to nobody.
+    /// A special user group that makes all anonymous clients the owners of a topic. The group has this effect only if
+    /// the topic's owner name is empty. A topic with an empty owner name and without this group has no owner.
     ///
     /// No user is a member of this group, even if the user's token lists it.
     fileprivate static let anonymousGroup = "$anonymous"
@@ -363,8 +366,8 @@ extension TopicDefinition {
         return kind == .stream && settings.permission.guest.contains(needed)
     }
 
-    /// The principal's combined rights in the permission mask. Everybody gets the guest rights. The owner also gets the
-    /// owner rights, and a member of one of the topic's groups also gets the group rights.
+    /// Returns the rights that the topic's permission mask gives to `principal`. Everybody gets the guest rights. The
+    /// owner also gets the owner rights. A member of one of the topic's groups also gets the group rights.
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
         let mask = settings.permission
         var rights = mask.guest

@@ -48,10 +48,10 @@ package final class Authorizer {
             of: .read, on: state.name, context.topics.readDefinition(of: state), for: session.principal)
     }
 
-    /// Checks again that the session may read a topic. Returns nil if it may, and the refusal otherwise.
+    /// Checks that the session may still read a topic. Returns nil if it may, and the refusal otherwise.
     ///
-    /// - Parameter generation: the topic's generation at the first check. A topic gets a new generation when it is
-    ///   deleted and created again. Pass nil to skip the comparison.
+    /// - Parameter generation: the generation that the topic must have; nil to accept any. Use it to detect that the
+    ///   topic was deleted and created again.
     package func readRefusal(_ sessionIndex: SessionIndex, _ name: TopicName, generation: UInt32?) -> Refusal? {
         guard let topic = context.topics.index(of: name),
             generation == nil || context.topics[topic].definition.generation == generation
@@ -108,7 +108,8 @@ package final class Authorizer {
         return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 
-    /// Returns the reason why the session may not be in a queue group on this topic; nil if it may.
+    /// Checks whether the session is allowed to be in a queue group on this topic. Returns nil if it is, and a refusal
+    /// otherwise.
     ///
     /// Call this again after every asynchronous step, because the topic may have been changed or replaced meanwhile.
     func memberRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex, acknowledges: Bool) -> Refusal? {
@@ -221,11 +222,12 @@ package final class Authorizer {
         standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
     }
 
-    /// Returns the definition to use for checking permissions on a topic that does not exist; nil if there is none.
+    /// Returns a substitute definition for checking permissions on a topic that does not exist yet; nil if there is no
+    /// substitute.
     ///
-    /// - For a dead-letter topic, this is the definition of the topic that the dead letters come from.
-    /// - For a topic that is reserved for an application (``TopicReservation``), this is the definition with which the
-    ///   application would create the topic.
+    /// - A dead-letter topic uses the definition of its source topic.
+    /// - A topic that is reserved for an application (``TopicReservation``) uses the definition that it will have once
+    ///   the application creates it.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
         guard let source = name.deadLetterSource else { return context.access.expectedChannel(name, for: principal) }
         return context.topics[source]?.definition ?? context.access.expectedChannel(source, for: principal)
@@ -260,7 +262,7 @@ package final class Authorizer {
     }
 
     /// Whether a user who is not an admin may read a report about a schedule. One of these must be true:
-    /// - The user created the schedule, and still has the rights that the schedule ran with.
+    /// - The user created the schedule, and has not lost any rights since then.
     /// - The user may read every message in the schedule's topics.
     private func isReportReadable(_ message: Message, _ readers: ScheduleReport.Readers, by principal: Principal)
         -> Bool
@@ -286,14 +288,14 @@ package final class Authorizer {
         }
         let current = audience.topics.compactMap { context.topics[$0] }
         let definitions = current.map { context.topics.readDefinition(of: $0) }
-        // A topic may have been deleted and created again since this report was published. Then the current permissions
-        // prove nothing: the old topic may have been private.
+        // Check that no topic was deleted and created again since the report was published. The permissions of a new
+        // topic must not decide who sees a report about the old topic, which may have been private.
         let areSameTopics =
             current.count == audience.topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
         // A schedule's report could reveal details of the messages that the schedule has read. So a user may see the
-        // report only if the user may see every message in those topics. Permission to read a topic does not guarantee
-        // this for tables and `$schedules`, which can hide single messages.
+        // report only if the user may see all messages in the schedule's topics. Read permission is normally enough for
+        // that. Tables and `$schedules` are exceptions, because they can hide individual messages from a reader.
         let hideNothing = zip(audience.topics, definitions).allSatisfy {
             $1.kind == .stream && $0.text != ScheduleReport.topic
         }
@@ -303,8 +305,8 @@ package final class Authorizer {
     /// Returns the delete event that a client receives when it loses read access to a row.
     static func ending(_ item: Sequenced, _ message: Message) -> Sequenced {
         let record = item.record
-        // Omit the session id. The client may not read the row's new version, so it must not learn who wrote that
-        // version.
+        // Omit the writer's session id. The client is not allowed to read the row's new version, so it must not learn
+        // who wrote that version.
         let source = message.source == Message.databaseSource ? message.source : ""
         let end = Message(
             topic: message.topic, generation: message.generation, offset: message.offset,

@@ -4,17 +4,17 @@ import Model
 /// The report that the cluster publishes after each run of a schedule. It lists the topics that the schedule reads or
 /// publishes to.
 ///
-/// A schedule runs with the rights that its creator had when creating it. A creator who has since lost those rights
-/// cannot see the report. Another user can see the report if all listed topics are streams, and that user may read
-/// every message in them.
+/// A schedule keeps running with the rights that its creator had at the start. The creator can see the report only
+/// while still having these rights. Other users can see it if every listed topic is a stream that they may read in
+/// full.
 package enum ScheduleReport {
-    /// The information needed to decide who may read a report. It is the same for all subscribers.
+    /// The facts about a report that decide who may read it. These facts do not depend on the subscriber.
     struct Readers {
         /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
         /// report.
         let audience: (owner: String?, topics: [TopicName])?
-        /// The definitions of the schedule's topics. The report is visible to any user who may read all of these
-        /// topics. If this is nil, the report is visible only to admins and the schedule's owner.
+        /// The definitions of the schedule's topics. A user who may read all of these topics may also read the
+        /// schedule's report. If nil, only admins and the schedule's owner may read the report.
         let streams: [TopicDefinition]?
     }
 
@@ -26,7 +26,8 @@ package enum ScheduleReport {
     /// The JSON key under which a report names the schedule's creator.
     package static let ownerKey: StaticString = "owner"
 
-    /// The internal header that lists the roles and groups that a query ran with. Clients never see it.
+    /// The internal header that lists the roles and groups of the user for whom the scheduled query ran. Clients never
+    /// see it.
     private static let rightsHeader = ":rights"
 
     /// The internal header that lists the generation of each topic in the report. Clients never see it.
@@ -34,8 +35,9 @@ package enum ScheduleReport {
 
     /// Returns the generation of each topic that a schedule uses.
     ///
-    /// The value is 0 if the name is invalid or the topic does not exist. It is also 0 if the topic was deleted after
-    /// the schedule was set up, and another user then created a topic with the same name.
+    /// The generation is given as 0 in these cases:
+    /// - The name is invalid, or the topic does not exist.
+    /// - After the schedule was created, the topic was deleted, and another user created a topic with the same name.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -53,11 +55,11 @@ package enum ScheduleReport {
         return MessageHeader(name: generationsHeader, value: writer.bytes)
     }
 
-    /// Whether a report is about exactly these topics. A topic that was deleted and created again counts as a different
-    /// topic.
+    /// Whether `report` lists the same generation for each topic as `topics` does. Returns false if one of the topics
+    /// has been deleted and created again since the report was published.
     static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
-        // Older nodes do not put this header in their reports. Without it, just check that every topic was created
-        // before the report.
+        // Reports from older nodes do not list the generations of their topics. For such a report, just check that
+        // every topic was created before the report.
         guard let listed = report.header(generationsHeader) else { return topics.allSatisfy { $0.created < time } }
         return listed.elementsEqual(header(generations: topics.map(\.generation)).value)
     }
@@ -71,11 +73,11 @@ package enum ScheduleReport {
         return [MessageHeader(name: rightsHeader, value: writer.bytes)]
     }
 
-    /// Whether a schedule's creator still has the rights that were used for one run of the schedule.
+    /// Whether a schedule's creator still has the rights with which the schedule ran. `report` is the result of that
+    /// run.
     ///
-    /// A schedule keeps the roles and groups that its creator had when the schedule was made. The creator may have lost
-    /// some of them since. The report of a scheduled query could then reveal something that the creator may no longer
-    /// read, such as a row count.
+    /// A schedule runs with the roles and groups that its creator had when creating it. If the creator loses one of
+    /// them later, the report could reveal data that is now forbidden to the creator, such as a query's row count.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }
@@ -89,8 +91,9 @@ package enum ScheduleReport {
         return topics.allSatisfy { principal.isWithinClaim(.read, $0) }
     }
 
-    /// Extracts the schedule's owner and topics from a report. These values determine who can see the report. Returns
-    /// nil if the report names no topics, as in reports from earlier versions of Roost.
+    /// Reads a schedule's owner and topics from a report about that schedule. The caller uses them to decide who can
+    /// see the report. Returns nil if the report names no topics. Reports from earlier versions of Roost never name
+    /// any.
     static func audience(of payload: [UInt8]) -> (owner: String?, topics: [TopicName])? {
         guard let fields = try? JSONView(parsing: payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty

@@ -1,11 +1,11 @@
 import Model
 
-/// The topic names that are reserved for the channels of a Pusher or Centrifugo application. The application owns these
-/// topics, no matter who creates them. Otherwise, a user could create a channel's topic before the application does,
-/// and lock the application out.
+/// The topic names that are reserved for the channels of a Pusher or Centrifugo application. If a user creates a topic
+/// with such a name, the application becomes the owner. Otherwise, a user could create the topic first and lock the
+/// application out.
 package struct TopicReservation: Equatable, Sendable {
-    /// The owner of the reserved topics. Each reserved topic also belongs to exactly one user group, which has the same
-    /// name as the owner.
+    /// The name of the user who owns the reserved topics. It is also the name of the only user group that these topics
+    /// belong to.
     let owner: String
     /// The permissions that a topic gets when the Pusher or Centrifugo application creates it.
     let channelPermission: PermissionMask
@@ -28,8 +28,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// Returns the default permission mask for a reserved topic that a user creates. The mask gives rights to the
-    /// topic's group, because the Pusher or Centrifugo application gets its access through that group.
+    /// Returns the default permissions for a reserved topic that a user creates. The Pusher or Centrifugo application
+    /// accesses the topic as a member of the topic's user group, so that group gets the standard rights.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

@@ -50,8 +50,8 @@ package struct AuditedAction: Equatable, Sendable {
         self.init(.changeTopic, on: name.text, changes.compactMap { $0 }.joined(separator: ", "))
     }
 
-    /// Whether the action belongs in the audit log. Invalid requests do not: they are harmless and could flood the log.
-    /// For example, a client may try to create an existing topic every time it starts.
+    /// Whether the action belongs in the audit log. Invalid requests are left out, because they are harmless and could
+    /// flood the log. An example is a client that tries to create an existing topic every time it starts.
     var isWorthRecording: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true

@@ -98,8 +98,8 @@ package final class CatchUp {
 
     /// Delivers one message to a subscriber that is catching up.
     ///
-    /// - Parameter jump: if offsets are missing before this message, the subscriber is told of a gap with this reason.
-    ///   Pass nil to skip missing offsets silently.
+    /// - Parameter jump: why messages may be missing before this one. If any are missing, the subscriber gets a gap
+    ///   notice with this reason. Pass nil to send no notice.
     private func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
@@ -145,8 +145,8 @@ package final class CatchUp {
         feeds.edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
     }
 
-    /// Makes a session continue to read a topic from the cursor of `page`. If messages are missing at the start of the
-    /// page, first tells the subscriber about these gaps.
+    /// Moves a session's read position in a topic to the cursor of `page`, and continues reading from there. If the
+    /// page begins with a gap (missing messages), the subscriber is told about the gap first.
     func continueReading(from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Report only the gaps at the start of the page. Later gaps are reported as the subscriber reaches them.
         for gap in page.gaps where gap.from - 1 <= feeds.reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {
@@ -173,8 +173,8 @@ package final class CatchUp {
         guard let sessionIndex = context.sessions.index(of: connection), !context.sessions[sessionIndex].isCongested
         else { return }
         context.sessions[sessionIndex].isCongested = true
-        // HTTP requests do not count as slow consumers. They signal congestion on purpose, to receive their result one
-        // chunk at a time.
+        // Do not count an HTTP request as a slow client. Such a request reports congestion on purpose, so that it gets
+        // its result one chunk at a time.
         if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
         for topic in context.sessions[sessionIndex].feeds.keys.sorted() {
             let heads = context.topics[topic].heads

@@ -6,7 +6,8 @@ package struct ChannelOptions: Sendable {
     package var missingTopic = MissingTopic.refuse
     /// Rights that the session has on the topic for as long as the subscription exists. See ``Principal/grants``.
     ///
-    /// The protocol must first verify that the client may have these rights, for example by checking a signature.
+    /// The code that sets this option must first verify that the client is entitled to these rights, for example by
+    /// checking a signature.
     package var grant: TopicRights = []
     /// The name and state that other clients see for this subscriber in presence; nil to show the session's user.
     package var identity: MemberIdentity?
@@ -20,8 +21,8 @@ package struct ChannelOptions: Sendable {
         case refuse
         /// The topic is created if the session may create it.
         case create(TopicDefaults)
-        /// The subscription succeeds, but does not create the topic. Once the topic exists, the subscription receives
-        /// all of its messages. The subscription also stays active if the topic is deleted.
+        /// The subscription succeeds even though the topic does not exist, and waits for someone else to create it. It
+        /// then receives all of the topic's messages. It also stays active if the topic is deleted later.
         case wait
     }
 
@@ -35,7 +36,7 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
-    /// Used instead of the node's default retention if that default would keep messages forever. Ignored if
+    /// The retention that the new topic gets if the node's default is to keep messages forever. Ignored if
     /// ``retention`` is set.
     package var fallbackRetention: Retention?
     /// The permission mask of the new topic; nil for the node's default.
@@ -49,7 +50,8 @@ package struct TopicDefaults: Sendable {
 /// The name and the initial state that other clients see for a subscriber who is present in a topic.
 package struct MemberIdentity: Equatable, Sendable {
     package let user: String
-    /// One JSON value, or empty for none. At most ``ShardSettings/PresenceSettings/stateBytes``.
+    /// The subscriber's initial presence state, as JSON; empty if there is no state. Its size is limited to
+    /// ``ShardSettings/PresenceSettings/stateBytes``.
     package let state: [UInt8]
 
     package init(user: String, state: [UInt8]) {
@@ -58,8 +60,8 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// Options that concern the number of a topic's subscribers in the cluster. They say whether a subscription is included
-/// in that number, and what the subscriber is told when the number changes.
+/// A subscription's options for subscriber counts. They say whether the subscription is included in its topic's
+/// cluster-wide count, and what the subscriber is told when subscribers come and go.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 
@@ -68,13 +70,13 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscription is included in the topic's number of subscribers. All nodes learn that number. See
     /// ``OwnCounts``.
     package static let counted = OccupancyOptions(rawValue: 1)
-    /// The subscriber is told how many subscriptions have the option `counted`. It gets a
+    /// The subscriber is told how many of the topic's subscriptions have the option `counted`. It gets a
     /// ``Notice/presenceCount(_:_:)`` whenever that number changes.
     package static let observesCount = OccupancyOptions(rawValue: 2)
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// The limit ``ShardSettings/PresenceSettings/listedMembers`` does not apply: the subscriber gets these events and
-    /// the member list however many members the topic has.
+    /// The subscriber gets these events and the member list even if the topic has more members than
+    /// ``ShardSettings/PresenceSettings/listedMembers``.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

@@ -31,16 +31,17 @@ package enum Command: Sendable {
     case cancelQuery([UInt8])
     /// Replaces the session's principal with the principal from a new token.
     case authenticate(token: String)
-    /// Replaces the session's principal with one that the protocol handler has already verified. No token is checked.
-    /// Takes effect before the next request. Answered by ``Reply/authenticated(_:)``.
+    /// Logs the session in as the given principal, without checking a token. The protocol handler must have verified
+    /// the principal already. The change takes effect before the next request. The reply is
+    /// ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
     /// Asks to be told when a topic gains its first subscriber or loses its last. The list of topics replaces any
     /// previous list. Only subscriptions with the option ``OccupancyOptions/counted`` are counted.
     ///
-    /// The session first gets each topic's subscriber count as ``Notice/presenceCount(_:_:)``, and then ``Reply/pong``.
-    /// After that, it gets a notice whenever a count changes from 0 or to 0.
+    /// The session first gets each topic's subscriber count as ``Notice/presenceCount(_:_:)``. A ``Reply/pong`` marks
+    /// the end of these initial counts. After that, the session gets a notice whenever a count changes from 0 or to 0.
     ///
-    /// No permission is checked, so the protocol must first verify that the client may watch these topics.
+    /// The broker checks no permission, so the caller must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
     /// Lists who is present in a topic.
     case presence(TopicName)
@@ -138,8 +139,7 @@ package enum Command: Sendable {
         case start(ReadStart)
         /// Each topic starts at its cursor. A topic without a cursor starts at its oldest message.
         case cursors([TopicName: Cursor])
-        /// Reads each topic from its cursor. If a topic has no cursor, reads the messages published at or after
-        /// `othersAfter`.
+        /// Each topic starts at its cursor. A topic without a cursor starts at the time `othersAfter`, inclusive.
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
@@ -170,8 +170,8 @@ package enum Command: Sendable {
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
-        /// If true, a message to an in-memory topic is acknowledged as `accepted` even if the publisher asked for
-        /// `stored` or `replicated`. If false, such a message is refused.
+        /// Decides what happens if the publisher asks for the ack `stored` or `replicated`, but the topic is kept only
+        /// in memory. If true, the publisher gets the ack `accepted` instead. If false, the message is refused.
         package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
@@ -184,8 +184,8 @@ package enum Command: Sendable {
         /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
         /// name. Clients cannot.
         package var publisher: String?
-        /// If a schedule publishes this message, the time when the schedule was created. If the topic has since been
-        /// deleted and recreated with a different owner, the message is refused.
+        /// The creation time of the schedule that publishes this message; nil if the message is not from a schedule.
+        /// The message is refused if, after that time, the topic was deleted and created again with a different owner.
         package var scheduledAt: HybridTime?
 
         package init(
@@ -222,11 +222,11 @@ package enum Command: Sendable {
     package struct RequestReply: Sendable {
         /// The `replyTo` number that came with the request.
         package var replyTo: UInt64
-        /// The reply's data: one JSON value, exactly as the responder sent it. It can be empty in the last reply.
+        /// The reply's data: one JSON value, exactly as the responder sent it. It can be empty if `isLast` is true.
         package var payload: [UInt8]
         package var isLast: Bool
-        /// The responder's error message; nil if the request did not fail. A reply with an error has no payload, and is
-        /// always the last reply.
+        /// The responder's error message; nil if the request did not fail. A reply with an error has no payload, and no
+        /// further replies follow it.
         package var failure: String?
 
         package init(replyTo: UInt64, payload: [UInt8], isLast: Bool) {
@@ -247,8 +247,8 @@ package enum Command: Sendable {
     /// An operator's request to trace messages.
     package struct Trace: Sendable {
         package var subject: TraceSubject
-        /// Whether to keep reporting what happens to new messages. If false, the reply only describes the topic's
-        /// subscribers.
+        /// Whether the trace continues after it has described the current subscribers. If true, it then reports what
+        /// happens to each new message.
         package var follows: Bool
         /// The roles and groups of the traced user, if known. While that user is offline, the trace uses them to check
         /// what the user may read.
@@ -268,8 +268,8 @@ package enum Command: Sendable {
         package var retention: Retention
         /// The topic's permission mask; nil for the configured default.
         package var permission: PermissionMask?
-        /// The topic's owner. Defaults to the configured owner, or else to the creator. Only an admin may name another
-        /// user.
+        /// The topic's owner. The default is the owner set in the configuration. If none is set, it is the user who
+        /// creates the topic. Only an admin may name another user.
         package var owner: String?
         /// If true, the command replaces the topic with an empty one that has the same properties. The topic must
         /// already exist, and the user needs permission to delete it.

@@ -14,8 +14,10 @@ final class CommandGate {
         self.deliverer = deliverer
     }
 
-    /// Prepares to run a request. If the request depends on log records that this event loop has not processed yet,
-    /// processes some or all of them. Returns false if the request cannot run yet.
+    /// Prepares to run a request. Returns false if the request cannot run yet.
+    ///
+    /// A request can depend on log records that this event loop has not processed yet. In that case, this method may
+    /// process some or all of those records.
     func prepare(_ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn)
         -> Bool
     {

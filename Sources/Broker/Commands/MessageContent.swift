@@ -17,8 +17,8 @@ extension ContentType {
         }
     }
 
-    /// The maximum number of control characters in a text payload, not counting tabs and line breaks. With more, the
-    /// payload is treated as binary data.
+    /// A payload with more control characters than this is treated as binary data instead of text. Tabs and line breaks
+    /// do not count.
     package static let controlCharacterLimit = 10_000
 
     /// Whether JSON writes this byte as `\u00XX`.

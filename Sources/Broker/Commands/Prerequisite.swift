@@ -1,7 +1,7 @@
 import Model
 
 /// Which log records a shard must process before it runs a command. The command waits only for records that arrived
-/// before it. Otherwise, a steady flow of new records could delay the command forever.
+/// before it, so that a steady flow of new records cannot delay it forever.
 ///
 /// There is one exception. A command always waits for pending changes to the topics that it names
 /// (``Command/namedTopics``), even if those changes arrived later.

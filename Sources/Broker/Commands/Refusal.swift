@@ -48,11 +48,13 @@ package enum Refusal: Error, Equatable, Sendable {
     case queryQueueLimit(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// A topic or the whole cluster has too many queue groups that use acknowledgements. The first value is the topic,
-    /// or nil for the cluster. `all` is the total number of such groups. `own` is the number that the user created.
+    /// A topic has too many queue groups that use acknowledgements. If the topic is nil, the cluster as a whole has too
+    /// many. `all` is the number of such groups in the topic or cluster, and `own` is how many of them the user
+    /// created.
     case groupLimit(TopicName?, own: Int, all: Int)
-    /// The user is in too many consumer groups. `isPerTopic` is true if too many of the groups read the same topics, as
-    /// the filters `a/b` and `a/#` do. It is false if the total is too high.
+    /// The user is in too many consumer groups. The first value is the limit. If `isPerTopic` is false, the limit
+    /// applies to all of the user's groups. If it is true, the limit applies to groups with overlapping filters, such
+    /// as `a/b` and `a/#`.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)

@@ -90,7 +90,8 @@ package enum RequestProgress: Equatable, Sendable {
 /// A request that this connection should answer.
 package struct RequestNotice: Equatable, Sendable {
     package let topic: TopicName
-    /// Identifies the request. The answer must include this number, which is valid only on this connection.
+    /// The number that the client must include in its answer to this request. The number is valid only on this
+    /// connection.
     package let replyTo: UInt64
     /// The user who sent the request; empty for an anonymous user.
     package let user: String

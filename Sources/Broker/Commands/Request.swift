@@ -20,7 +20,8 @@ package struct RequestReference: Sendable {
     package let method: String
     /// Whether the client wants a reply on success. Refusals are always sent.
     package let wantsReply: Bool
-    /// The number that the protocol assigned to the request's batch; nil outside a batch.
+    /// A number that the protocol handler uses to recognize the reply, for example to find the batch that the request
+    /// came from. Nil if the handler needs no such number.
     package let batch: UInt32?
 
     package init(id: [UInt8]?, method: String, wantsReply: Bool = true, batch: UInt32? = nil) {

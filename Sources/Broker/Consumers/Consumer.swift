@@ -9,8 +9,8 @@ package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has assigned the consumer to this connection, and is still replicating that decision.
-        /// Meanwhile, the consumer looks for topics with unread messages.
+        /// The consumer directory has allowed this connection to open the consumer, and is still copying that decision
+        /// to other nodes. Meanwhile, this node searches for topics in which the consumer has unread messages.
         case resuming(OpenedConsumer)
         case open
     }
@@ -35,7 +35,7 @@ package final class Consumer {
     var steps = Deque<ConsumerStep>()
     /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
     var state: [UInt8] = []
-    /// The ids of the latest sessions that held the consumer, oldest first.
+    /// The ids of the most recent sessions that had this consumer open, oldest first.
     var sessions: [String] = []
     /// The client's identity and rights, as last reported to the consumer directory. Nil for the consumer that hands
     /// out a group's messages, because it has no client.
@@ -53,8 +53,8 @@ package final class Consumer {
 
     package var id: ConsumerID { address.id }
 
-    /// The consumer's approximate memory use in bytes. Messages are counted even if they are shared with other
-    /// connections.
+    /// The consumer's approximate memory use in bytes. Each message counts in full, even if other connections use the
+    /// same copy of it.
     var byteCount: Int { window.byteCount + subscriptions.count * 512 + (reader.cursors.count + steps.count) * 256 }
 
     var isOpen: Bool { if case .open = stage { true } else { false } }
@@ -100,8 +100,8 @@ package final class Consumer {
         if key.isGroup { turn.groupBudget -= steps }
     }
 
-    /// Makes a consumer group retry a topic that it postponed because no member could take the messages. Pass nil to
-    /// retry all postponed topics.
+    /// Makes a consumer group try again to deliver a topic's messages. The group had postponed them because no member
+    /// could take them. Pass nil to retry all postponed topics.
     func resumePostponed(_ topic: TopicName? = nil) {
         window.requeueSetAside(of: topic)
         if let topic { reader.unpark(topic) } else { reader.unparkAll() }
@@ -130,8 +130,9 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin
-    /// The timer on which a group tries again to dispatch messages that it postponed because all members were busy.
-    /// Normally, the group notices at once when a member has room again. But if the members have many different
-    /// permissions, the group cannot track every combination, and relies on this timer.
+    /// A group checks again whether a member has room for the messages that are waiting.
+    ///
+    /// Normally, the group notices at once when a member has room. But if the members have many different permissions,
+    /// the group cannot track which member may take which message. It then relies on this timer.
     case poll
 }

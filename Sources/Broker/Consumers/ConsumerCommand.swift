@@ -15,9 +15,8 @@ package enum ConsumerCommand: Sendable {
     case unsubscribe([ConsumerSubscription.ID])
     /// Completes the delivery with this number. The number can then be reused.
     case acknowledge(UInt16)
-    /// Confirms that the client has received an exactly-once delivery. This is the first of two steps. Once the
-    /// confirmation is replicated, the session gets ``ConsumerNotice/released(_:)``. In the second step, the client
-    /// acknowledges the delivery.
+    /// Confirms that the client has received an exactly-once delivery. Once the confirmation is replicated, the session
+    /// gets ``ConsumerNotice/released(_:)``. The client must then complete the delivery with ``acknowledge(_:)``.
     case confirmReceipt(UInt16)
     /// Queues a message that does not come from the consumer's subscriptions, such as a retained message. The caller
     /// chooses `tag` (1 to 255 bytes) and gets it back with the delivery.
@@ -25,9 +24,10 @@ package enum ConsumerCommand: Sendable {
     /// Replaces the opaque state that the protocol stores with the consumer, at most 64 KiB. The reply is sent when the
     /// state is replicated.
     case setState([UInt8])
-    /// Detaches the consumer from the session. A non-nil `expiry` replaces ``ConsumerOptions/expiry``.
+    /// Detaches the consumer from the session. A non-nil `expiry` replaces ``ConsumerOptions/expiry``. If `keepsWill`
+    /// is false, the consumer's will message is discarded.
     ///
-    /// If a connection ends without this command, the consumer keeps its expiry and its will message.
+    /// If the connection ends without this command, the expiry and the will message stay as they are.
     case close(expiry: Duration?, keepsWill: Bool)
 }
 
@@ -36,8 +36,8 @@ package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
     /// consumer.
     ///
-    /// A client's token may have too few rights to open the existing consumer. The client then gets a separate consumer
-    /// with the same name. It shares this consumer only with clients that have exactly the same rights.
+    /// If a consumer with this name exists but the client's token lacks the rights to open it, the client gets a second
+    /// consumer with the same name. Only clients with exactly the same rights share that second consumer.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool
@@ -114,15 +114,15 @@ package struct ConsumerSubscription: Equatable, Sendable {
 
         package func hash(into hasher: inout Hasher) {
             hasher.combine(filter)
-            // Hash the raw bytes. `String` gives all Unicode spellings of a name the same hash, which would let a
-            // client create many colliding ids.
+            // Hash the name's bytes, not the `String`. A name can have many Unicode spellings, and `String` gives them
+            // all the same hash. A client could use that to cause many hash collisions.
             var name = group ?? ""
             name.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
         }
     }
 
     package let id: ID
-    /// In a group, `exactlyOnce` counts as `atLeastOnce`.
+    /// The delivery guarantee of the subscription. A group treats `exactlyOnce` as `atLeastOnce`.
     package let guarantee: DeliveryGuarantee
     /// Whether to skip messages published by the consumer's own connection.
     package let skipsOwn: Bool
@@ -170,8 +170,8 @@ package struct OpenedConsumer: Sendable {
 /// What a consumer tells its session.
 package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
-    /// Tells the client that this exactly-once message will never be sent again (MQTT's PUBREL). Until the client
-    /// acknowledges the delivery, the notice is repeated each time the consumer is resumed.
+    /// Tells the client that the exactly-once message with this number will never be sent again. MQTT calls this notice
+    /// PUBREL. The consumer repeats the notice each time it is resumed, until the client acknowledges the delivery.
     case released(UInt16)
     /// A message from ``ConsumerCommand/enqueue(_:_:tag:)`` was dropped instead of sent, for example because the
     /// session has lost the permission to read it.

@@ -1,7 +1,7 @@
 import Model
 
-/// Handles commands, internal messages and timers for consumers. It also runs the consumer directory, and decides which
-/// event loop dispatches the messages of each consumer group.
+/// Handles commands, internal messages and timers for consumers. For each consumer group, it also chooses the event
+/// loop that hands out the group's messages. On the first event loop, it runs the node's ``ConsumerDirectory``.
 final class ConsumerHandler {
     private let context: ShardContext
     private let consumers: Consumers
@@ -160,13 +160,13 @@ final class ConsumerHandler {
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
             deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): consumerSender.returned(assignment, isCompleted: false, &turn)
-        // Nothing to do: whoever is waiting for one of these messages will time out.
+        // If one of these messages is lost, the side that waits for it times out. So there is nothing to do here.
         case .answer, .denied, .admitted, .returned: break
         }
     }
 
-    /// Delivers the records that the consumer directory has just written. Nothing else would trigger this, because an
-    /// event loop is not woken by its own writes.
+    /// Delivers the records that the consumer directory has just written. This must be done explicitly, because an
+    /// event loop is not notified of the records that it writes itself.
     private func deliverDirectoryWrites(_ turn: inout Turn) {
         guard let writes = directory?.drainWrites(&turn) else { return }
         for (holder, sequence) in writes {
@@ -246,8 +246,10 @@ final class ConsumerHandler {
         }
     }
 
-    /// Closes a group's dispatcher if its read positions use too much memory. Any user in the group can be charged for
-    /// that memory, so the dispatcher closes only if all of the group's users have used up their quota.
+    /// Closes a group's dispatcher if its cursors use too much memory.
+    ///
+    /// Each user has a quota for this memory. The dispatcher stays open as long as one user in the group has quota
+    /// left.
     private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         memoryLimiter.assignMemory(of: dispatcher)
         guard memoryLimiter.exceedsPositions(dispatcher) else {
@@ -263,7 +265,7 @@ final class ConsumerHandler {
     /// Starts to load the consumers' records from the log.
     func loadDirectory(_ turn: inout Turn) { directory?.load(context.topics, &turn) }
 
-    /// Passes a page of the consumers' records to the directory.
+    /// Passes a page of consumer records from the log to the ``ConsumerDirectory``.
     func recordsRead(_ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
         directory?.page(result, context.topics, &turn)
         deliverDirectoryWrites(&turn)
@@ -272,6 +274,6 @@ final class ConsumerHandler {
     /// Passes a new record of a consumer to the directory.
     func mergeRecord(_ item: Sequenced, _ turn: inout Turn) { directory?.merge(item, &turn) }
 
-    /// Tells the directory which nodes are alive and reachable.
+    /// Tells the ``ConsumerDirectory`` which nodes are alive and reachable.
     func peersChanged(_ turn: inout Turn) { directory?.peersChanged(context.peers, &turn) }
 }

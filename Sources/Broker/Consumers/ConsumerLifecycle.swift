@@ -165,8 +165,8 @@ final class ConsumerLifecycle {
         }
     }
 
-    /// Updates a session's consumer after the session's permissions have changed. If the user has changed too, the
-    /// session loses the consumer.
+    /// Updates a session's consumer after the session's permissions have changed. If the session now belongs to a
+    /// different user, it loses the consumer.
     func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let consumer = consumers[context.sessions[sessionIndex].connection],
             case .exclusive(let user, _) = consumer.key
@@ -226,8 +226,8 @@ final class ConsumerLifecycle {
         consumerSender.serve(consumer, &turn)
     }
 
-    /// Restores the subscriptions of a consumer that is being opened. First, a record must assign the consumer to its
-    /// new connection. Call this method after that record is replicated.
+    /// Restores the subscriptions of a consumer that is being opened. Call this method only after the consumer's new
+    /// owner has been saved and replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
@@ -348,9 +348,10 @@ final class ConsumerLifecycle {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the pending subscriptions of a consumer that is closing, so that they can be saved with the consumer. A
-    /// subscription is still pending if the client disconnected without waiting for the reply. Stops at the work limit
-    /// for one iteration of the event loop.
+    /// Starts the subscriptions that are still pending when a consumer closes, so that they are saved with the
+    /// consumer. They exist if the client subscribed and then disconnected without waiting for the reply.
+    ///
+    /// To keep the event loop responsive, this method checks at most `namesPerTurn` topic names.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = context.settings.topics.namesPerTurn
         for step in consumer.steps where budget > 0 {

@@ -25,18 +25,18 @@ enum ConsumerLimits {
     /// The maximum number of one user's groups that can match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
-    /// The maximum size of the data that a group member announces to the cluster. The data includes the user's roles,
-    /// and the `topics` claim from the user's token.
+    /// The maximum size in bytes of the announcement that tells the other nodes about a member of a consumer group. The
+    /// announcement includes the user's roles and the token's `topics` claim.
     static let announcementBytes = 16 << 10
     /// The maximum number of ``ConsumerStep``s that a consumer can queue for its subscribe and unsubscribe requests.
     static let steps = 50_000
     /// The maximum number and total size of a consumer's pending deliveries. Once either limit is reached, the consumer
-    /// rejects `enqueue` commands. It also rejects messages from its groups.
+    /// rejects `enqueue` commands, and also messages from the consumer groups that it has joined.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// The maximum number of subscriptions that the node checks when a client resumes a consumer. The check is needed
-    /// if the client lacks some of the rights that the consumer's last connection had. If the consumer has more
-    /// subscriptions than this, the node refuses such a client.
+    /// A client may resume a consumer with fewer rights than the consumer's previous connection had. The node then
+    /// checks the client's permission for every subscription of the consumer. If there are more subscriptions than this
+    /// limit, the node refuses the client instead.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
@@ -46,7 +46,8 @@ enum ConsumerLimits {
     /// How many messages a group reloads from the log at a time, after it has dropped them from memory. The number is
     /// small, because the group may have to drop most of them again.
     static let reloadedMessages = 16
-    /// A consumer stops reading when its deliveries in memory reach this size.
+    /// The maximum size in bytes of the messages that a consumer holds in memory for delivery. At this size, the
+    /// consumer stops loading more messages.
     static let windowBytes = 4 << 20
     /// The maximum number of steps that consumer groups may take while the shard handles one input. A step reads or
     /// assigns one message, or visits one topic. This is the initial value of ``Turn/groupBudget``.
@@ -54,8 +55,8 @@ enum ConsumerLimits {
     /// The size limit of a consumer's stored state. Cursors that do not fit are left out. When the consumer is resumed,
     /// it reads those topics from their oldest message.
     static let progressBytes = 1 << 20
-    /// How many of its most recent sessions a consumer remembers. ``ConsumerSubscription/skipsOwn`` skips the messages
-    /// that these sessions published.
+    /// How many recent sessions a consumer remembers. With the option ``ConsumerSubscription/skipsOwn``, the consumer
+    /// does not deliver messages that were published in these sessions.
     static let sessions = 4
 
     /// How long a consumer that has moved to this node waits for messages that have not been replicated here yet. After

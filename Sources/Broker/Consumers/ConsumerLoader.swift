@@ -71,8 +71,8 @@ final class ConsumerLoader {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
-        // The consumer may have come from another node, and read messages there that this node does not have yet. Wait
-        // until they arrive. Without them, this node could not recognize duplicates of these messages.
+        // The consumer may have moved here from another node. It may have read messages there that have not reached
+        // this node yet. Wait for those messages, because this node needs them to recognize duplicates.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
@@ -159,8 +159,8 @@ final class ConsumerLoader {
         consumer.notify(.gap(topic, gap), &turn)
     }
 
-    /// Whether this topic's messages would hold up the group's messages from other topics. This happens when some
-    /// members have room for a message, but none of them may consume this topic.
+    /// Whether this topic would block a group that consumes several topics. That happens when some members of the group
+    /// are ready for a message, but none of those members is allowed to consume this topic.
     func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
         dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
             && !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic))

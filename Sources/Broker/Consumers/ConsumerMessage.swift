@@ -18,22 +18,24 @@ package enum DirectoryMessage: Sendable {
     case open(ConsumerKey, OpenRequest)
     /// Stores the consumer's progress. Answered by `saved`. A consumer has one save in flight at a time.
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
-    /// Detaches the consumer from its connection, or cancels a pending `open`. Pass nil for the snapshot or for
-    /// `expiry` to keep the stored value.
+    /// Detaches the consumer from its connection. If the consumer is still being opened, cancels that attempt.
+    ///
+    /// The snapshot and `expiry` replace the consumer's stored values, unless they are nil.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
     /// Reports that the consumer's client has logged in again and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
-    /// Answers `open` if the client must use a different consumer. Usually, the reason is that the client lacks the
-    /// rights for the requested consumer (see ``ConsumerRights/separateKey(for:)``).
+    /// A reply to `open` that tells the client to use a different consumer. Usually, the reason is that the client
+    /// lacks the rights for the consumer that it asked for (see ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
-    /// Tells the consumer that `open` was accepted. The directory then writes a record that says which connection holds
-    /// the consumer. Once that record is replicated, the directory sends `saved`.
+    /// The first reply to a successful `open`. The second reply is `saved`. Between the two, the directory records
+    /// which connection now holds the consumer, and waits until that record is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
-    /// Reports the result of `open` or `save`. A nil refusal means success: the consumer's record is replicated.
+    /// Reports the result of `open` or `save`. On success, the consumer's record has been replicated and the `Refusal`
+    /// is nil. On failure, the `Refusal` says why.
     case saved(ConsumerID, Refusal?)
-    /// Tells a consumer not to save its state again until the given time. The directory sends this message before
-    /// `saved`.
+    /// Tells a consumer not to save its state again until the given time. The consumer gets this message just before
+    /// the reply `saved`.
     case throttled(ConsumerID, until: MonotonicTime)
     /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)
@@ -58,13 +60,15 @@ package enum DirectoryMessage: Sendable {
     }
 }
 
-/// A message that concerns consumers. Nodes can send such messages to each other.
+/// A control message for coordinating durable consumers, within a node or between nodes.
 package enum ConsumerMessage: Sendable {
     /// Asks a node's directory for its record of a consumer.
     case inquiry(ConsumerKey, Inquiry, to: Origin)
-    /// Answers `inquiry`. If `isTaken` is true, the node that asked must not open or clean up the consumer.
+    /// Answers `inquiry`. If `isTaken` is true, the request is refused, for example because another node is opening the
+    /// consumer. The node that asked must then neither open the consumer nor clean it up.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
-    /// Answers `inquiry`: a connection holds the consumer, and the asking client lacks the rights to take it over.
+    /// Refuses an `inquiry`. Another connection is using the consumer, and the client that wants to open it lacks the
+    /// rights to take it over.
     case denied(ConsumerKey, number: UInt64)
     /// Tells a consumer that it has joined the group, and that the group is running.
     case admitted(ConsumerID, group: ConsumerKey)
@@ -79,8 +83,8 @@ package enum ConsumerMessage: Sendable {
         /// When the sender of this inquiry began to open the consumer; nil if the sender is not opening it. Two nodes
         /// may try to open the same consumer at once. If their clients have equal rights, the later attempt wins.
         let opensAt: WallTime?
-        /// The rights of the client that is opening the consumer; nil if no client is opening it. Also nil while the
-        /// cluster contains a node that is too old to decode rights.
+        /// The rights of the client that is opening the consumer; nil if no client is opening it. Old nodes cannot
+        /// decode this field, so it is also nil while the cluster has such a node.
         var rights: ConsumerRights?
     }
 
@@ -102,7 +106,7 @@ package enum ConsumerMessage: Sendable {
 }
 
 extension Turn {
-    /// Sends a message from the directory to the event loop that runs the consumer.
+    /// Sends a message from the ``ConsumerDirectory`` to the event loop that runs the consumer at `address`.
     mutating func send(_ message: DirectoryMessage, to address: ConsumerAddress) {
         emit(.peerMessage(.directory(message), to: address.origin.node, loop: address.loop))
     }

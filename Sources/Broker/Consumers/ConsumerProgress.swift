@@ -13,8 +13,8 @@ struct ConsumerProgress {
     /// How far the consumer has read in each topic. A topic that is missing here is read from its oldest message.
     var cursors: [TopicName: Cursor] = [:]
 
-    /// Removes the newest deliveries if there are too many for one record. Also moves the cursors back, so that a
-    /// resumed consumer reads the removed messages again.
+    /// Drops the newest deliveries until the rest fit into one saved record. No message is lost: the cursors move back,
+    /// so that the consumer reads the dropped messages again when it resumes.
     mutating func limitDeliveries() {
         while deliveries.count > DeliveryWindow.storedLimit, let delivery = deliveries.popLast() {
             cursors[delivery.topic]?.rewind(delivery.partition, before: delivery.offset)

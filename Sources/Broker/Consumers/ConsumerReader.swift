@@ -9,7 +9,7 @@ package struct ConsumerReader {
     /// Why a read from the log was started.
     package enum Purpose {
         case backlog(TopicName)
-        /// Loads the messages for deliveries that were restored from the consumer's record.
+        /// The consumer was restored from storage with unfinished deliveries. The read loads their messages.
         case deliveries([PendingDelivery])
     }
 
@@ -23,8 +23,8 @@ package struct ConsumerReader {
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
     }
 
-    /// Whether the reader remembers its position in every topic. If false, it remembers only its position in topics
-    /// with a backlog, which is enough for a consumer that is never saved.
+    /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
+    /// Only a consumer whose state is saved needs all cursors.
     private let keepsCursors: Bool
     private(set) var cursors: [TopicName: Cursor] = [:]
     private var backlogs: [TopicName: Backlog] = [:]
@@ -67,8 +67,8 @@ package struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Switches a topic from live delivery to reading from the log. Queues a read that starts at `item`, the topic's
-    /// latest message.
+    /// Switches a topic from live delivery to reading from the log, and queues the first read. That read starts with
+    /// `item`, the message that has just arrived.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)
@@ -87,8 +87,10 @@ package struct ConsumerReader {
         if turns.remove(topic) { parked.append(topic) }
     }
 
-    /// Moves the cursor back, so that a message that was dropped from the delivery window is read again. Also pauses
-    /// reading the topic until ``unpark(_:)`` or ``unparkAll()`` is called.
+    /// Moves the cursor back to just before `delivery`, so that its message will be read again. Use this after dropping
+    /// the delivery to save memory.
+    ///
+    /// Reading of the topic pauses until you call ``unpark(_:)`` or ``unparkAll()``.
     package mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         cursors[topic]?.rewind(delivery.partition, before: delivery.offset)

@@ -1,6 +1,7 @@
 import Model
 
-/// Carries out the actions that must wait until a consumer's progress is saved, and removes finished deliveries.
+/// Saves a consumer's progress, and then runs the actions that were waiting for the save. Also removes finished
+/// deliveries.
 final class ConsumerSaver {
     private let context: ShardContext
     private let consumers: Consumers
@@ -26,8 +27,8 @@ final class ConsumerSaver {
         case .release(let id):
             guard consumer.window.contains(id) else { return }
             consumer.window.setStage(.released, of: id.number)
-            // Send `released` now only if the delivery is in flight. If the delivery is still queued, `released` is
-            // sent when the delivery reaches the front of the queue.
+            // If the delivery is in flight, notify the client of the release now. If the delivery is still queued, the
+            // client is notified when the delivery reaches the front of the queue.
             if consumer.window[id.number]?.deadline != nil { consumer.notify(.consumer(.released(id.number)), &turn) }
         case .admitMembers: consumers.groups[consumer.key]?.start(&turn)
         }

@@ -14,12 +14,11 @@ package struct ConsumerSaves {
         case admitMembers
     }
 
-    /// The base delay before a save that is not urgent. The same delay is added again for each full 64 KiB of the
-    /// record.
+    /// The delay before a save that is not urgent. A large record waits longer: one more second for each full 64 KiB.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// After a save starts, the next save must wait 25 ms for every full 64 KiB that was saved. Without this wait, a
-    /// stream of tiny requests could make every node store a large record again and again.
+    /// The minimum time between the starts of two saves: 25 ms for every full 64 KiB that the earlier save wrote.
+    /// Without this delay, many tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool
@@ -46,7 +45,8 @@ package struct ConsumerSaves {
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
     }
 
-    /// Schedules a save for the end of the current batch of inputs. The save of a large record may be delayed further.
+    /// Arranges for the consumer's state to be saved after the event loop has handled its current inputs. If the state
+    /// is large, it may be saved later than that.
     package mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
         if let action { waiting.append(action) }
         schedule(at: turn.now.monotonic, &turn)
@@ -57,7 +57,7 @@ package struct ConsumerSaves {
         (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
     }
 
-    /// Delays the save that follows the current one.
+    /// Makes the next save of the consumer's state wait at least until `time`.
     mutating func postponeNext(until time: MonotonicTime) {
         (earliest, dueAt) = (max(earliest, time), max(dueAt, time))
     }

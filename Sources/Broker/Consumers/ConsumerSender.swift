@@ -3,10 +3,10 @@ import Model
 /// Sends a consumer's pending messages to its client, or to the members of its group.
 ///
 /// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes:
-/// - The node gives the message a number and stores that number. Only then does it send the message. If the message is
-///   sent again, it has the same number, so the client recognizes the duplicate.
-/// - The node stores the client's confirmation, and only then lets the client forget the number. After that, the
-///   message is never sent again.
+/// - Before sending a message, the node gives it a number and stores that number. A resent message has the same number,
+///   so the client recognizes the duplicate.
+/// - When the client confirms the message, the node stores the confirmation, and never sends the message again. Only
+///   after storing it does the node tell the client to forget the number.
 final class ConsumerSender {
     private let context: ShardContext
     private let consumers: Consumers
@@ -38,8 +38,8 @@ final class ConsumerSender {
         let timeout = consumer.window.nextTimeout
         var budget = context.settings.topics.perTurn
         var hasResumed: Bool
-        // Start with the topics that have been waiting for a group member to have room. Otherwise, one busy topic could
-        // take all the room, and the other topics would wait forever.
+        // Some topics are paused because no group member could accept another message. Serve them first. Otherwise, one
+        // busy topic could keep the members full, and the paused topics would wait forever.
         resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
@@ -162,11 +162,13 @@ final class ConsumerSender {
         serve(consumer, &turn)
     }
 
-    /// Gives a dispatcher's next delivery to a member. Returns false if the delivery must wait.
+    /// Gives a consumer group's next delivery to one of the group's members. Returns false if the delivery must wait.
+    ///
+    /// - Parameter dispatcher: the consumer that reads the group's messages and hands them out.
     private func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = context.topics.index(of: delivery.topic) else { return false }
-        // The group's read position has moved back, and the group will read this message from the log again. Drop this
-        // copy.
+        // Drop the delivery if the group's read position has moved back to before its message. The group will read the
+        // message from the log again.
         if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
             !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
         {
@@ -205,15 +207,15 @@ final class ConsumerSender {
         return true
     }
 
-    /// Sets aside the next delivery in a group's queue, because it cannot be sent yet. If too many deliveries are set
-    /// aside, the group drops some of them from memory. It reads them from the log again later.
+    /// Sets aside the next delivery in a group's queue. Call this if that delivery cannot be sent yet. If too many
+    /// deliveries are set aside, the group drops some from memory, and later reads them from the log again.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
             for delivery in excess { dispatcher.reader.rewind(before: delivery) }
             dispatcher.saves.noteProgress(&turn)
-            // Charge this work to the budget. Finding the deliveries to drop costs about as much as assigning 32
-            // messages.
+            // Subtract this work from `turn.groupBudget`. Finding the deliveries to drop costs about as much as
+            // assigning 32 messages.
             dispatcher.count(steps: 32, &turn)
         }
     }
@@ -223,8 +225,8 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Resumes the topics that were waiting for a group member, if a member now has room for their messages. Returns
-    /// whether any topic was resumed.
+    /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes each paused
+    /// topic for which a member now has room. Returns whether any topic was resumed.
     @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
         guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
         let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {

@@ -4,8 +4,8 @@ import Model
 enum ConsumerStep {
     /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
-    /// Waits until the other nodes confirm that they forward matching messages to this node. They forward the messages
-    /// of in-memory topics only on request.
+    /// Waits until the other nodes confirm that they now forward the messages that match the filter. This step is
+    /// needed for in-memory topics, because a node forwards their messages only when asked.
     case awaitInterest(TopicFilter)
     /// Waits until the consumer group that the subscription joins is running. Gives up at the time `until`.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)

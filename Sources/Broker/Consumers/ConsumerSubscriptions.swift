@@ -10,8 +10,8 @@ struct ConsumerSubscriptions {
     private var starting: Set<ID> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
-    /// The filters whose messages this consumer has requested from other nodes. Nodes forward the messages of in-memory
-    /// topics only on request.
+    /// The filters whose messages this consumer has requested from other nodes. A node does not forward the messages of
+    /// an in-memory topic until another node asks for them.
     private var interests: Set<TopicFilter> = []
     /// For each subscription to a group, the presence entry that announces this consumer as a member.
     private(set) var memberships: [ID: PresenceKey] = [:]
@@ -90,11 +90,10 @@ struct ConsumerSubscriptions {
         return true
     }
 
-    /// Removes a subscription.
+    /// Removes a subscription, and tells the caller what to clean up. Returns nil if the subscription did not exist.
     ///
-    /// - Returns: nil if the subscription did not exist. Otherwise, two values that tell the caller what to clean up.
-    ///   `holdsInterest` is true if other nodes still forward messages for the filter. `membership` is the presence
-    ///   entry that makes the consumer a group member.
+    /// - `holdsInterest` is true if the consumer had asked other nodes to forward the subscription's messages.
+    /// - `membership` is the presence entry that announced the consumer as a group member, if there is one.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)

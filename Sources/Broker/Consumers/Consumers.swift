@@ -1,14 +1,15 @@
 import Model
 
-/// The consumers that are open on one event loop, including the dispatchers of consumer groups.
+/// The consumers that are open on one event loop. A consumer group's dispatcher, which distributes messages to the
+/// members, also counts as a consumer.
 ///
-/// Each event loop has one instance, which its components share.
+/// Each event loop has one instance.
 package final class Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
-    /// The number of consumers that use each filter. `ofFilters` has the same information, but iterating over it would
-    /// require sorting.
+    /// The number of consumers that use each filter. These numbers could be computed from `ofFilters`, but that would
+    /// be slower, because the tree sorts its entries during iteration.
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     package private(set) var filterCount = 0
@@ -95,9 +96,10 @@ package final class Consumers {
         return found
     }
 
-    /// The consumers that read a topic, without duplicates.
+    /// Returns the consumers that read a topic, without duplicates.
     ///
-    /// As a side effect, each consumer caches which of its filters match the topic. This saves a second search.
+    /// This method also tells each consumer which of its filters match the topic, so that the consumer does not have to
+    /// search its filters again.
     func reading(_ topic: TopicName) -> [Consumer] {
         guard hasFilters else { return [] }
         let matches = ofFilters.matches(topic)
@@ -126,10 +128,10 @@ package final class Consumers {
     func dispatcher(of key: ConsumerKey) -> Consumer? { groups[key]?.dispatcher.flatMap { all[$0] } }
 
     /// Updates a group's queue after a member has joined, left or changed. If a member has left, its unacknowledged
-    /// messages go back into the queue. Messages that no member could take earlier get another try.
+    /// messages go back into the queue. Messages that were waiting for a suitable member are tried again.
     ///
-    /// - Returns: the group's dispatcher, which may now have messages to send; nil if the dispatcher does not run on
-    ///   this loop.
+    /// - Returns: the dispatcher, which is the consumer that hands out the group's messages. It may now have messages
+    ///   to send. Nil if the dispatcher does not run on this event loop.
     func requeueDeliveries(of key: ConsumerKey, after event: PresenceEvent) -> Consumer? {
         guard let dispatcher = dispatcher(of: key) else { return nil }
         if event.what == .left {
@@ -144,8 +146,8 @@ package final class Consumers {
 }
 
 extension Topics {
-    /// Returns the next batch of topic names that match a filter, starting after `last`. A filter without wildcards
-    /// needs no search.
+    /// Returns the next batch of topic names that match a filter, starting after `last`. For a filter without
+    /// wildcards, returns just the topic that the filter names, if it exists.
     func portion(matching filter: TopicFilter, after last: TopicName?, limit: Int) -> TopicNames.Portion {
         guard let name = filter.exact else { return names.matching(filter, after: last, limit: limit) }
         return TopicNames.Portion(names: index(of: name) == nil ? [] : [name])

@@ -4,8 +4,8 @@ import Model
 /// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 package struct DeliveryWindow {
-    /// The maximum number of deliveries that are saved with the consumer. More can be in memory, for example in a group
-    /// with many users.
+    /// The maximum number of deliveries that are saved with the consumer. The window itself can hold more, for example
+    /// in a group with many users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -46,23 +46,23 @@ package struct DeliveryWindow {
     /// The approximate memory of the deliveries and their messages in bytes.
     var byteCount: Int { bytes + deliveries.count * 256 }
 
-    /// Whether the window has room to send another delivery. Always true for a group's dispatcher, because a dispatcher
-    /// has a separate limit for each user: see ``hasRoom(for:)``.
+    /// Whether the window has room to send another delivery. Always true if the consumer hands out a group's messages.
+    /// In that case, each user in the group has a separate limit, which ``hasRoom(for:)`` checks.
     package var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // A group ignores its deliveries in flight when it computes `room`. Otherwise, busy members could keep idle
-        // members from getting messages. The group may hold `2 * readAhead` unsent deliveries: half for messages that
-        // no member can take now, and half for new messages.
+        // For a group, count only the unsent deliveries. If deliveries in flight counted too, busy members could use up
+        // all the room, and idle members would get nothing. A group may hold `2 * readAhead` unsent deliveries. Half of
+        // that is for messages that no member can take now, and half is for new messages.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
-    /// Whether there is room for another message from an `enqueue` command or from a group. Messages that the consumer
-    /// reads itself are not subject to this check.
+    /// Whether the window has room for another message from an `enqueue` command or from a group. This limit does not
+    /// apply to messages from the consumer's own subscriptions.
     var acceptsEnqueued: Bool {
         deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
     }
@@ -90,15 +90,16 @@ package struct DeliveryWindow {
 
     /// Marks the next queued delivery as in flight.
     ///
-    /// - Parameter user: the user name of the group member that receives the delivery. The delivery counts towards this
-    ///   user's share of the window.
+    /// - Parameter user: in a group, the name of the user who receives the delivery. Each user may have only a limited
+    ///   number of deliveries in flight.
     package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
     {
         let number = queue.removeFirst()
         deliveries[existing: number].markSent(until: deadline, to: member, of: user)
         let size = deliveries[existing: number].size
         if let user { shares?.add(bytes: size, to: user) }
-        // If the message came from a group, free it now. This consumer never resends it; the group's dispatcher does.
+        // If a group assigned the message to this consumer, release the message's memory now. This consumer will not
+        // need it again, because the group's dispatcher does any resending.
         if deliveries[existing: number].assignment != nil { deliveries[existing: number].item = nil }
         nextTimeout = min(nextTimeout, deadline)
     }
@@ -176,9 +177,9 @@ package struct DeliveryWindow {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// Removes and returns one topic's waiting deliveries, if too many deliveries have been set aside. (A delivery is
-    /// set aside when no member of the group can take it.) The caller must later read the removed messages from the log
-    /// again.
+    /// Frees space if too many deliveries have been set aside. A delivery is set aside when no member of the group can
+    /// take it. This method picks one topic, and removes and returns its waiting deliveries. The caller must later read
+    /// those messages from the log again.
     ///
     /// If possible, the method removes only deliveries that were never given to a member. These are the topic's newest
     /// messages, so reading them again causes no duplicates.
@@ -233,8 +234,9 @@ package struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
-        // The delivery may have been set aside while its message was being read from the log. If so, do not attach the
-        // message. That would change the delivery's size, which `aside` has already counted.
+        // While this message was being read from the log, its topic's deliveries may have been moved to `aside`. If so,
+        // do not store the message in the delivery. The delivery would grow, and the byte count in `aside` would be
+        // wrong.
         guard !aside.contains(deliveries[existing: number].topic) else { return }
         bytes += item.record.payloadCount - deliveries[existing: number].size
         deliveries[existing: number].item = item
@@ -248,17 +250,18 @@ package struct DeliveryWindow {
 package struct PendingDelivery {
     package struct ID: Equatable {
         var number: UInt16 = 0
-        /// The delivery's sequence number in its window. Unlike the 16-bit number that the client sees, a serial is
-        /// never reused.
+        /// Identifies the delivery within its window, and is never reused. The client sees only the 16-bit `number`,
+        /// which can be reused.
         var serial: UInt64 = 0
     }
 
-    /// The progress of an exactly-once delivery. Other deliveries remain `unconfirmed`.
+    /// The progress of an exactly-once delivery. A delivery with a weaker guarantee always stays at `unconfirmed`.
     enum Stage {
         case unconfirmed
         /// The client has confirmed the receipt.
         case received
-        /// The confirmation is replicated, so no node will send the message again.
+        /// The client has confirmed that it received the message, and this fact is replicated. No node will send the
+        /// message again.
         case released
     }
 
@@ -276,7 +279,8 @@ package struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
-    /// The value that `wasSent` had before the latest attempt to send the message.
+    /// Whether the message may already have been sent before the most recent attempt. If that attempt is declined,
+    /// `wasSent` is reset to this value.
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?

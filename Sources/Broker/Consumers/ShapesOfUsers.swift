@@ -7,7 +7,7 @@ import Model
 /// Each additional shape makes it slower to match a message against the filters. The limit is per user, because a user
 /// could evade a per-connection limit by opening more connections.
 struct ShapesOfUsers {
-    /// For each user, the number of subscriptions with each filter shape (the positions of a filter's wildcards).
+    /// The number of subscriptions, by user and then by filter shape. A shape says where a filter has its wildcards.
     private var users: [[UInt8]: [String: Int]] = [:]
 
     /// Returns a refusal if the new filter would give the user too many different arrangements of wildcards (shapes).
@@ -32,8 +32,9 @@ struct ShapesOfUsers {
         if users[user]!.isEmpty { users[user] = nil }
     }
 
-    /// Returns the consumer's user and the filter's shape (the positions of its wildcards). Returns nil if the limit
-    /// does not apply: the filter has no wildcards, has few levels, or belongs to a group.
+    /// Returns the consumer's user and the filter's shape (the positions of its wildcards). Returns nil for filters
+    /// that do not count towards the user's limit on shapes: filters without wildcards, filters with few levels, and
+    /// the filters of groups.
     private static func entry(_ filter: TopicFilter, _ key: ConsumerKey) -> (user: [UInt8], shape: String)? {
         guard filter.exact == nil, case .exclusive(let user, _) = key,
             filter.text.utf8.count(where: { $0 == UInt8(ascii: "/") }) >= ConsumerLimits.shallowLevels

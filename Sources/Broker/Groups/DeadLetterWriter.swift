@@ -1,8 +1,8 @@
 import JSON
 import Model
 
-/// If a message is still unacknowledged after the maximum number of attempts, this class writes it to a dead-letter
-/// topic.
+/// Writes dead letters to a dead-letter topic. A dead letter is a message that is still unacknowledged after the
+/// maximum number of delivery attempts.
 ///
 /// Everyone who may read the original topic may also read its dead letters.
 final class DeadLetterWriter {
@@ -20,9 +20,9 @@ final class DeadLetterWriter {
 
     /// Writes a message to the dead-letter topic after a group has stopped retrying it.
     func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
-        // The dead-letter topic is named `$dead/` plus the topic's name. If that name would be too long, the message
-        // stays only in the original topic. This node refuses groups with acks on such a topic, but older nodes allow
-        // them.
+        // The dead-letter topic is named `$dead/` plus the original topic's name. If the result is too long, write no
+        // dead letter; the message stays in the original topic. This node checks the length when a client joins a group
+        // with acknowledgements, but older versions of Roost do not.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
         guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.item.record.message else {
             return .failed
@@ -36,8 +36,8 @@ final class DeadLetterWriter {
             messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
                 ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
             payload: Self.letter(key, work, message), isAwaited: false)
-        // Another event loop may be deleting and recreating the dead-letter topic right now. The recreated topic would
-        // have a new generation number. Tie the message to the current number, so that it cannot end up there.
+        // Another event loop may be deleting and recreating the dead-letter topic right now. The dead letter must not
+        // end up in the new topic, so it is marked with the generation of the current topic.
         draft.generation = letters.generation
         if case .failure? = context.ledger.publish([draft]).first { return .failed }
         return .written

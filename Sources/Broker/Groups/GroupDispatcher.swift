@@ -24,8 +24,8 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// The offsets of messages that have already been queued. If the dispatcher goes back and reads these messages
-    /// again, it does not queue them a second time.
+    /// The offsets of messages that are already queued. The dispatcher skips these messages if it reads them again, so
+    /// that they are not queued twice.
     var skipped = OffsetRanges()
     /// Acknowledgements that reached this node after another node had taken over the partition. They are not in the
     /// group's record yet.
@@ -187,12 +187,12 @@ struct GroupDispatcher {
         }
     }
 
-    /// Returns the offsets of the settled (acknowledged or abandoned) messages in the partitions that satisfy
-    /// `isOwned`.
+    /// Returns the offsets of the messages that are settled, which means acknowledged or abandoned.
     ///
     /// - Parameters:
-    ///   - floor: for each partition, the offset up to which all messages are already known to be settled.
-    ///   - letters: messages that still have to be written to the dead-letter topic. They do not count as settled.
+    ///   - floor: returns a partition's offset up to which all messages are already known to be settled.
+    ///   - letters: dead letters that have not been written to the dead-letter topic yet. They do not count as settled.
+    ///   - isOwned: selects the partitions to check.
     func settled(after floor: (Partition) -> UInt64, except letters: [Work], where isOwned: (Partition) -> Bool)
         -> OffsetRanges
     {

@@ -34,9 +34,9 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     package func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// The score of `node` for taking over from `origin`, a process that has stopped. The group may still need messages
-    /// that were published on `origin`. The live node with the highest score dispatches them. This technique is known
-    /// as rendezvous hashing.
+    /// Scores `node` as a successor to `origin`, a process that has stopped. This queue group may still need messages
+    /// that were published on `origin`. The live node with the highest score dispatches those messages (rendezvous
+    /// hashing).
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // Mix the bits as in the last step of SplitMix64. If one input bit changes, about half of the result's bits
         // change.

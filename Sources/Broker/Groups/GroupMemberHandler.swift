@@ -2,9 +2,9 @@ import Model
 
 /// Serves the queue group members that are connected to this event loop.
 ///
-/// Suppose that a topic is changed, and then a message is published to it. The message may reach this node before the
-/// change does. The handler then holds the message until the change arrives. It does this for both queue groups and
-/// consumer groups.
+/// The handler also holds back messages that arrive too early, for both queue groups and consumer groups. Suppose that
+/// somebody changes a topic and then publishes to it. The message can reach this node before the topic change does. The
+/// message then waits until the topic change has arrived.
 final class GroupMemberHandler {
     private let context: ShardContext
     private let monitoring: MonitoringHandler
@@ -19,9 +19,10 @@ final class GroupMemberHandler {
         memberships = GroupMemberships(settings: context.settings, location: context.location)
     }
 
-    /// Passes a message to its group member, or holds it back. The publishing node may have changed a topic's
-    /// permissions just before it published the message. So the message waits until this node has received that node's
-    /// earlier topic changes.
+    /// Passes a message to its group member, or holds it back.
+    ///
+    /// Suppose that node A changes a topic's permissions and then publishes a message. The new permissions must apply
+    /// to that message. So this node holds the message back until A's change has arrived.
     func deliverOrHold(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         let record = delivery.record
         if record.origin == context.location.origin { return deliverNow(delivery, &turn) }
@@ -29,8 +30,7 @@ final class GroupMemberHandler {
         if !heldDeliveries.origins.contains(record.origin),
             record.seen <= context.ledger.registryPosition(of: record.origin)
         {
-            // A topic change may be waiting to be applied. Apply it now, so that the delivery is checked against the
-            // current state of the topic.
+            // First apply any pending topic changes, so that the delivery is checked against the topic's current state.
             context.applyTopicChanges(&turn)
             if record.message.map({ context.isOutdated($0.topic) }) != true { return deliverNow(delivery, &turn) }
         }
@@ -40,8 +40,9 @@ final class GroupMemberHandler {
         heldDeliveries.append(HeldDeliveries.Entry(delivery: delivery, deadline: now + HeldDeliveries.timeLimit))
     }
 
-    /// Checks the deliveries that are waiting for a change to their topic. If the change has arrived, the delivery goes
-    /// to its member. A delivery that has waited too long goes back to its group.
+    /// Rechecks the ``HeldDeliveries``, which wait until this node has the latest changes to their topics. If the
+    /// changes have arrived, sends the delivery to the group member. If the delivery has waited too long, returns it to
+    /// the group.
     func heldDeliveriesAreDue(_ turn: inout Turn) {
         var positions: [Origin: UInt64] = [:]
         for origin in heldDeliveries.origins { positions[origin] = context.ledger.registryPosition(of: origin) }
@@ -118,7 +119,8 @@ final class GroupMemberHandler {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].name == work.session, !context.sessions[sessionIndex].isCongested,
             memberships.accepts(work), let message = work.item.record.message,
-            // If the topic was deleted and created again, this loop may still have the old one.
+            // Compare the generations: if the topic was deleted and created again, this loop may not know the new topic
+            // yet.
             let topic = context.topics.index(of: name),
             context.topics[topic].definition.generation == message.generation
         else {

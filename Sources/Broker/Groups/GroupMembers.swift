@@ -75,7 +75,7 @@ struct GroupMemberAnnouncement {
         self.ackTimeout = ackTimeout
     }
 
-    /// Decodes an announcement; nil if the event does not describe a group member.
+    /// Decodes a group member from a presence event; nil if the event does not describe one.
     init?(_ event: PresenceEvent) {
         var reader = ByteReader(event.entry.state)
         do throws(FormatError) {

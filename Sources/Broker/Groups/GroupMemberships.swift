@@ -43,8 +43,8 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Returns nil if the connection may join a queue group. Each member of a group uses one presence entry, so the
-    /// limits on presence entries apply.
+    /// Returns a refusal if joining a queue group would exceed a limit; otherwise nil. Each member of a group uses one
+    /// presence entry, so the limits on presence entries apply.
     ///
     /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -67,8 +67,8 @@ package struct GroupMemberships {
             clients[existing: connection].groups[existing: topic].announcement = announcement
             clients[existing: connection].groups[existing: topic].ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
-            // The connection may be switching from another group on this topic. Forget the messages that the client has
-            // not acknowledged, because the old group gives them to other members.
+            // If the connection is switching from another group on this topic, it can still have unacknowledged
+            // messages from that group. Stop tracking them, because the old group redelivers them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[existing: connection].groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
@@ -115,8 +115,8 @@ package struct GroupMemberships {
             && client.work.count < settings.requests.openPerConnection
     }
 
-    /// Stops the delivery of group messages to a connection. From now on, this loop declines them. Returns true if the
-    /// connection has nothing left to acknowledge.
+    /// Stops delivering group messages to a connection. This loop declines any further group message for that
+    /// connection. Returns true if the connection has nothing left to acknowledge.
     package mutating func stopDeliveries(to connection: ConnectionID) -> Bool {
         clients[connection]?.isMoving = true
         return clients[connection]?.work.isEmpty ?? true
@@ -134,8 +134,8 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Call this before sending a member the message at `offset` in `partition`. Returns a cursor update, which the
-    /// caller must send first. The update moves the member's cursor past the messages that went to other members.
+    /// Returns a cursor update that moves a group member's cursor past the messages that went to other members. Call
+    /// this before sending the member the message at `offset` in `partition`, and send the update first.
     ///
     /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes the offsets that
     ///   it reports.

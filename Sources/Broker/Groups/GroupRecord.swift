@@ -14,7 +14,8 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. An active group writes a new record long before its old record is dropped.
+    /// How many messages the topic `$groups` keeps. An active group saves its progress often, so its newest record is
+    /// always among them.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
@@ -22,12 +23,12 @@ package struct GroupRecord: Equatable {
     /// The user who created the group. Each user may create only a limited number of groups. Older versions of Roost
     /// did not store the user.
     var user: String?
-    /// Where the group started. Earlier messages never belonged to the group.
+    /// The position in the topic at which the group started to read. The group never delivers earlier messages.
     package var start: Cursor
     /// All messages up to this cursor were acknowledged or abandoned.
     private(set) var done: Cursor
-    /// The messages after the cursor `done` that were acknowledged or abandoned out of order. Older versions of Roost
-    /// ignore this field.
+    /// The messages that were acknowledged or abandoned, but that the cursor `done` has not reached yet. Older versions
+    /// of Roost ignore this field.
     private(set) var settled = OffsetRanges()
 
     /// The maximum number of ranges in ``settled``. If there are more, only the longest are kept. After a crash, the
@@ -102,9 +103,9 @@ package struct GroupRecord: Equatable {
     /// message counts as acknowledged or abandoned if either record says so.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // `done` covers only the messages after the record's own `start`, so convert it to explicit ranges before
-        // `start` changes. For example, `start` 20 and `done` 25 mean offsets 21 to 25. If the merge lowered `start` to
-        // 10, offsets 11 to 20 would wrongly count as done.
+        // The meaning of `done` depends on `start`. For example, `start` 20 and `done` 25 mean that offsets 21 to 25
+        // are done. If the merge lowered `start` to 10, offsets 11 to 20 would wrongly count as done too. So convert
+        // `done` to explicit ranges before changing `start`.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -122,8 +123,8 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// Moves the progress of these partitions from `done` to `settled`. For example, if a partition's `start` is 2 and
-    /// its `done` is 5, the method removes the partition from `done` and adds 3...5 to `settled`.
+    /// Rewrites the progress of these partitions as explicit ranges of offsets. For example, `start` 2 and `done` 5
+    /// mean that offsets 3 to 5 are done. The method adds 3...5 to `settled`, and removes the partition from `done`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
@@ -141,7 +142,7 @@ package struct GroupRecord: Equatable {
         settled.keepLongest(Self.rangeLimit)
     }
 
-    /// True if the group has not acknowledged or abandoned any message yet.
+    /// Whether the group has made no progress yet: it has neither acknowledged a message nor given up on one.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 
     /// The last offset of a partition that the group can skip. Each message up to this offset was acknowledged, was
@@ -161,8 +162,8 @@ struct KnownGroup {
     let sequence: UInt64
     /// Whether the group's first record was written by this node.
     let isOwn: Bool
-    /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. It tells how many records have
-    /// arrived since then. This matters because the topic `$groups` deletes its oldest records as new ones arrive.
+    /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. The topic `$groups` keeps only
+    /// its most recent records, so this value shows how close the group's record is to being deleted.
     var mark: UInt64
     /// When the group last had members. The initial value is the time when the group's first record arrived.
     var lastUsed: MonotonicTime

@@ -8,10 +8,11 @@ import Model
 package struct GroupRecords {
     /// The result of merging a record from `$groups`.
     package enum Change {
-        /// The record was ignored. Either its topic has been deleted and created again, or there are too many groups.
+        /// The record was ignored, for one of two reasons. The group's topic was deleted and created again, or the
+        /// limit on the number of groups is reached.
         case none
-        /// An expired group with the same name was removed. The record did not create a new group, because there are
-        /// too many groups.
+        /// The record names a group that had expired, so that group was removed. No new group took its place, because
+        /// there are too many groups.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -26,7 +27,7 @@ package struct GroupRecords {
     /// so that the group does not expire.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
-    /// Until this time, there is no new search for expired groups.
+    /// The earliest time for the next search for expired groups.
     private var nextSearchAt = MonotonicTime.zero
 
     /// - Parameter origin: this node's id and current epoch.
@@ -130,8 +131,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept after its record was last written. A group that has never acknowledged or abandoned a
-    /// message expires sooner, unless the topic's owner created it.
+    /// How long a group is kept after its record was last written. An unused group has a shorter lifetime, unless the
+    /// topic's owner created the group. A group is unused until it first acknowledges or abandons a message.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.groups.unusedLifetime : settings.groups.lifetime
@@ -139,8 +140,10 @@ package struct GroupRecords {
 
     // MARK: Renewals
 
-    /// Whether a group's record must be renewed to keep the group from expiring on any node. Groups that were created
-    /// by older versions of Roost have no `user` and never expire.
+    /// Whether it is time to write a group's record again, so that the group does not expire. That is the case once
+    /// half of the group's lifetime has passed.
+    ///
+    /// Always false for a group that an older version of Roost created. Such a group has no `user` and never expires.
     func needsRenewal(_ group: KnownGroup, at time: WallTime, _ topics: Topics) -> Bool {
         guard group.record.user != nil else { return false }
         let age = time.milliseconds - group.lastRecordTime.milliseconds
@@ -157,7 +160,8 @@ package struct GroupRecords {
         return renewalsAt
     }
 
-    /// Returns whether the scheduled renewal check is due. If it is, the caller must schedule the next check.
+    /// Returns true if it is time to check which group records must be renewed. The caller must then schedule the next
+    /// check.
     mutating func startScheduledRenewals(at now: MonotonicTime) -> Bool {
         guard renewalsAt <= now else { return false }
         renewalsAt = .distantFuture
@@ -165,9 +169,9 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be written to `$groups` again. Otherwise these records would
-    /// expire, or newer records would push them out of that topic. A group is left out if it has had no members for a
-    /// long time.
+    /// Returns the groups among `keys` whose records must be renewed, which means written to `$groups` again. Without
+    /// renewal, a record eventually expires, or newer records push it out of `$groups`. Groups that have had no members
+    /// for a long time are not renewed.
     ///
     /// Returns an empty array if it is not yet time to check.
     package mutating func dueRenewals(
@@ -198,7 +202,7 @@ struct GroupRecordReader {
 
     init(settings: ShardSettings) { self.settings = settings }
 
-    /// Whether the reader must be resumed, because the last read has failed.
+    /// Whether the most recent read failed. If so, the caller must resume the reader.
     var isStopped: Bool { !isFinished && read == nil }
 
     /// Requests the next page, unless a read is running.

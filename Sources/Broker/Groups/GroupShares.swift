@@ -2,13 +2,13 @@ import Model
 
 /// Decides which partitions this node dispatches to queue groups.
 ///
-/// Each node writes to its own partitions and dispatches their messages. When the node stops, its partitions are
-/// orphaned: nobody dispatches them. They stay orphaned after a restart, because the node then uses new partitions. For
-/// groups with acknowledgements, one live node takes over each orphaned partition.
+/// Each node writes to its own partitions and dispatches their messages. When a node stops, nobody dispatches its
+/// partitions any more: they are *orphaned*. A restart does not change this, because the restarted node uses new
+/// partitions. For groups with acknowledgements, one live node takes over each orphaned partition.
 ///
-/// Each node uses its own list of live nodes to work out who takes over, so the lists must agree. The nodes therefore
-/// wait until no node has started or stopped for ``ShardSettings/GroupSettings/takeoverDelay``. They wait at most
-/// ``ShardSettings/GroupSettings/takeoverTimeout``.
+/// Each node works out who takes over from its own list of live nodes, so all nodes need the same list. To let the
+/// lists settle, a takeover waits until they have been unchanged for ``ShardSettings/GroupSettings/takeoverDelay``. It
+/// waits at most ``ShardSettings/GroupSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
@@ -21,14 +21,15 @@ package struct GroupShares {
     package private(set) var assignedAmong: Set<Origin>?
     /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The peers that have come online since partitions were last assigned. While a peer is alive, it dispatches its
-    /// own messages, and this node skips those messages. If this node later takes over from the peer, this node must go
-    /// back and read them.
+    /// The peers that have come online since partitions were last assigned.
+    ///
+    /// This node skips the messages of a live peer, because the peer dispatches them itself. If the peer stops and this
+    /// node takes over its partitions, this node must go back and read the skipped messages.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The deadline for the next assignment of partitions. Whenever a node starts or stops, the assignment is
-    /// postponed, but never beyond this time.
+    /// The latest time at which partitions must next be assigned to nodes. Each start or stop of a node postpones this
+    /// work, but never beyond this time.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -50,12 +51,13 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // While the node that writes a partition is alive, it dispatches that partition itself. This is true even if
-        // the last assignment chose another node.
+        // Each node dispatches the partitions that it writes. The last assignment matters only for a partition whose
+        // writer is no longer alive.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
-    /// Whether this node dispatches a partition's messages according to the last assignment.
+    /// Whether this node was chosen to dispatch a partition's messages when the partitions were most recently assigned
+    /// to nodes.
     package func included(_ partition: Partition, of key: GroupKey) -> Bool {
         let origin = partition.origin
         if origin == own { return true }
@@ -66,15 +68,17 @@ package struct GroupShares {
         }
     }
 
-    /// Whether a node counted as dead when partitions were last assigned, but has been seen alive since.
+    /// Whether a node has turned out to be alive, although the last assignment of partitions treated it as dead.
     package func hasReturned(_ run: Origin) -> Bool { returned.contains(run) }
 
     /// Whether a node is alive, or disappeared so recently that its partitions have not been reassigned yet.
     package func hasSeenLately(_ run: Origin) -> Bool { living.contains(run) || wentAt[run] != nil }
 
-    /// Replaces the set of live peers with `runs`, and schedules a reassignment of the partitions.
+    /// Records which peers are alive, and schedules a reassignment of the partitions.
     ///
-    /// - Parameter ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
+    /// - Parameters:
+    ///   - runs: the peers that are alive now.
+    ///   - ignoringIfUnchanged: pass true to skip the reassignment if the same peers were alive before.
     /// - Returns: when to call ``reassign(at:)``, or nil if the reassignment is skipped.
     package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
         -> MonotonicTime?
@@ -92,9 +96,10 @@ package struct GroupShares {
         return dueAt
     }
 
-    /// Recomputes which partitions this node dispatches.
+    /// Recomputes which partitions this node dispatches to queue groups.
     ///
-    /// - Returns: the nodes that have reappeared since the last assignment; nil if nothing changed.
+    /// - Returns: nil if nothing changed. Otherwise, the nodes that counted as dead at the previous assignment and have
+    ///   been seen alive since.
     package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
         let before = assignedAmong
@@ -103,8 +108,8 @@ package struct GroupShares {
         return before != assignedAmong || !returned.isEmpty ? returned : nil
     }
 
-    /// Returns the nodes that disappeared less than `delay` ago. Such a node keeps its partitions until `delay` has
-    /// passed. Also schedules the next reassignment, which is due `delay` after the earliest disappearance.
+    /// Returns the nodes that disappeared less than `delay` ago. These nodes keep their partitions for now. Also
+    /// schedules a reassignment for the moment when the first of them has been gone for `delay`.
     private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -8,9 +8,11 @@ import Model
 package struct HeldDeliveries {
     /// The maximum number of deliveries that wait on one event loop.
     static let countLimit = 4_096
-    /// Once the waiting deliveries add up to this many bytes, further deliveries are declined.
+    /// The maximum total size of the deliveries that wait on one event loop, in bytes. At this limit, the node declines
+    /// further deliveries.
     static let byteLimit = 16 << 20
-    /// How long a delivery may wait for the missing topic changes. After this time, this node declines the delivery.
+    /// How long a delivery may wait for a topic change that has not reached this node yet. After this time, the node
+    /// declines the delivery.
     static let timeLimit: Duration = .milliseconds(50)
     /// How often the event loop checks whether a waiting delivery can proceed.
     static let checkInterval: Duration = .milliseconds(1)

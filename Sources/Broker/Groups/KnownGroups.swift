@@ -45,9 +45,10 @@ struct KnownGroups {
     /// configured limit, because during a network partition each side can create groups up to that limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups.limit }
 
-    /// Checks the limits on creating a group in a topic. Returns a refusal if the user has reached one.
+    /// Returns a refusal if a limit prevents the user from creating another group in the topic.
     ///
-    /// - Parameter pending: the groups whose records are written but not merged yet, each with its creator.
+    /// - Parameter pending: the groups that are still being created, each with its creator. They count towards the
+    ///   limits too.
     func refusal(
         of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String],
         within settings: ShardSettings
@@ -79,7 +80,8 @@ struct KnownGroups {
         return all < limit && own < max(1, limit / 2) || own < max(1, limit / 20)
     }
 
-    /// The total number of groups can grow to this many times the configured limit, but no further.
+    /// The configured limit on groups can be exceeded in some cases. The hard maximum is the configured limit
+    /// multiplied by this factor.
     private static var reserve: Int { 4 }
 
     private mutating func count(_ change: Int, of user: String) {

@@ -136,8 +136,8 @@ extension OffsetRanges {
             for _ in 0..<count {
                 let (lower, isBeyond) = end.addingReportingOverflow(try reader.varint())
                 let (upper, isTooLong) = lower.addingReportingOverflow(try reader.varint())
-                // A valid range starts after `end`, which is the end of the previous range: the encoder merges ranges
-                // that touch. For the first range, `end` is 0, and offsets start at 1.
+                // `lower` must be greater than `end`. The first range cannot start at 0, because offsets start at 1. A
+                // later range cannot touch the previous one, because the encoder would have merged them.
                 guard !isBeyond, !isTooLong, lower > end, upper > lower else { throw .invalid("ranges") }
                 sets[partition, default: RangeSet()].insert(contentsOf: lower..<upper)
                 end = upper

@@ -7,9 +7,9 @@ final class QueueGroupHandler {
     private let groupMembers: GroupMemberHandler
     private let deadLetters: DeadLetterWriter
     private var groups: QueueGroups
-    /// The groups that this loop has recently written to the topic `$groups`. A new group appears in the property
-    /// `groups` only when its record is delivered. Until then, the group is kept here so that it counts towards the
-    /// limits.
+    /// The new groups that this loop has written to the topic `$groups`, kept here so that they count towards the
+    /// limits at once. The property `groups` includes a new group only later, when the loop receives the group's record
+    /// from `$groups`.
     private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
 
     init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)
@@ -21,7 +21,7 @@ final class QueueGroupHandler {
         groups = QueueGroups(settings: context.settings, location: context.location)
     }
 
-    /// Whether no group has a dispatcher on this loop.
+    /// True if this event loop dispatches messages for no queue group.
     var isEmpty: Bool { groups.isEmpty }
 
     /// The number of groups from `$groups` that this event loop has in memory.
@@ -86,7 +86,7 @@ final class QueueGroupHandler {
                 retention: Retention(messages: GroupRecord.retentionMessages), permission: .ownerOnly))
     }
 
-    /// Stops handing out messages that need acknowledgements, and writes the groups' progress.
+    /// Stops handing out messages that need acknowledgements, and saves the progress of each queue group.
     ///
     /// - Returns: true if no message is in flight.
     func pause(_ turn: inout Turn) -> Bool {
@@ -104,8 +104,8 @@ final class QueueGroupHandler {
         groups.peersChanged(context.peers.runs, ignoringIfUnchanged: ignoringIfUnchanged, &turn)
     }
 
-    /// Stores a group's record in `$groups`, if that is needed before a member can join. Returns a refusal if the write
-    /// fails.
+    /// Prepares a group for a new member: writes the group's record to `$groups`, unless a recent record is already
+    /// there. Returns a refusal if the group would exceed a limit, or if the write fails.
     func writeRecord(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Refusal?
     {

@@ -102,8 +102,8 @@ package struct QueueGroups {
         } else {
             dispatchers[existing: key].addMember(member)
         }
-        // A group expires unless it is saved to `$groups` regularly. Now that the group has a member, check soon
-        // whether it is time to save it again.
+        // A group with acknowledgements expires unless it is saved to `$groups` regularly. The next save may be due now
+        // that a member has joined, so set a timer to check.
         if key.acknowledges { wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn) }
         dispatch(key, &topics, &turn)
     }
@@ -301,8 +301,8 @@ package struct QueueGroups {
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles a member's acknowledgement of a message. In a group without acknowledgements, the server generates one
-    /// itself when it delivers the message.
+    /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, the server itself
+    /// acknowledges each message on delivery.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
         guard let (key, work) = revoke(id, from: session, &turn) else { return }
@@ -483,7 +483,8 @@ package struct QueueGroups {
     /// Whether this node has decided, at least once since startup, which partitions it dispatches.
     package var hasAssignedPartitions: Bool { shares.assignedAmong != nil }
 
-    /// Updates the set of live nodes that this node cannot reach.
+    /// Records which nodes this node cannot reach, although they are not considered dead. Group members on those nodes
+    /// get no messages.
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
@@ -495,8 +496,8 @@ package struct QueueGroups {
     /// Reassigns partitions among the nodes, if it is time to do so. This node may take over partitions from stopped
     /// nodes, or hand partitions over to peers. Also resends lost acknowledgements.
     ///
-    /// - Returns: the live nodes, or nil if the assignment is unchanged. The caller must stop tracking unacknowledged
-    ///   deliveries from any node that is not in this set.
+    /// - Returns: the live nodes, or nil if the assignment is unchanged. All other nodes have stopped, so the caller
+    ///   must forget the unacknowledged deliveries that came from them.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {
@@ -516,9 +517,9 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // This node took over the partitions of a peer that seemed dead. If that peer came back, even briefly, the
-            // dispatcher here skipped the peer's messages meanwhile. Read those partitions again, so that no message is
-            // lost.
+            // This node takes over the partitions of a peer that seems dead. But while that peer is back, even briefly,
+            // this node skips the messages in those partitions. Read the partitions again, so that the skipped messages
+            // are not lost.
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)
@@ -555,8 +556,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles one page of the groups' records, which the node reads from `$groups` at startup. A record that is
-    /// published during startup is merged at once, without waiting for the remaining pages.
+    /// Handles one page of the topic `$groups`, which stores the state of the queue groups. The node reads this topic
+    /// page by page at startup. Records that are published meanwhile are applied as soon as they arrive.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -581,8 +582,8 @@ package struct QueueGroups {
 
     /// Merges a record from `$groups` into the state of its group.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        // Count every record, even one for a deleted topic, because each new record can push an old one out of
-        // `$groups`. The count tells this node when to rewrite the old records that are still needed.
+        // `$groups` keeps only its newest records. So this node counts new records to know when it must write the old
+        // ones again, before they are dropped. Records for deleted topics take up room too, so count them as well.
         if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
@@ -606,8 +607,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Moves a group's read position back. This is needed when another node has recorded an earlier starting offset for
-    /// the group than this node has. Messages that were already enqueued are not enqueued again.
+    /// Moves a group's read position back. This is needed when two nodes have recorded different starting offsets for
+    /// the group, and the other node's offset is earlier. Messages that are already enqueued are not enqueued again.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {

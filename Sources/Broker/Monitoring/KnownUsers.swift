@@ -36,16 +36,16 @@ struct KnownUsers {
 
     mutating func note(_ list: UserList) {
         let loop = Loop(node: list.origin.node, loop: list.loop)
-        // If the node has restarted, discard the lists from before the restart.
+        // If the node that sent this list has restarted, discard the lists that it sent before the restart.
         for (other, old) in lists where other.node == loop.node && old.origin != list.origin { lists[other] = nil }
         guard lists[loop] != nil || lists.count < Self.limit else { return }
         lists[loop] = list
     }
 
-    /// Returns the peers that still need this `version` of the loop's user list, sorted by node id. The caller must
-    /// send the list to these peers, because they now count as up to date.
+    /// Marks all peers as having this `version` of the loop's user list.
     ///
     /// - Parameter runs: the node id and current epoch of each peer.
+    /// - Returns: the peers that did not have this version yet, sorted by node id. The caller must send them the list.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }

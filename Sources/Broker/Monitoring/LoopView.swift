@@ -66,13 +66,13 @@ package struct LoopView {
         return events
     }
 
-    /// Returns a trace event for a session that has ended. The event includes the topic only if the session was
-    /// subscribed to it.
+    /// Returns a trace event for a session that has ended. If the session was subscribed to the topic `name`, the event
+    /// names that topic.
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // If the list of filters has reached its size limit, some filters may be missing from it. One of them might
-        // match the topic.
+        // The session's list of filters is cut off at `filterLimit`. So if the list is full and no filter matches, we
+        // cannot tell whether the session was subscribed to the topic.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"

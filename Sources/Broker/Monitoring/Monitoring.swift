@@ -49,7 +49,7 @@ package struct Monitoring {
 
     package mutating func figuresAreDue(_ turn: inout Turn) { figures.ask(&turn) }
 
-    /// Sends the metrics to the connections that follow them.
+    /// Sends the metrics to the connections that have subscribed to them.
     mutating func figuresReported(_ result: Result<StatusReport, Refusal>, _ sessions: Sessions, _ turn: inout Turn) {
         let followers = figures.reported(&turn)
         guard case .success(let report) = result else { return }

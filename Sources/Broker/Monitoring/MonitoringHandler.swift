@@ -71,8 +71,10 @@ package final class MonitoringHandler {
         monitoring.traces.start(command, connection, reference, &turn)
     }
 
-    /// Never inlined, like the other `trace` methods on the hot path. Inlining would add a large `LoopView` to the
-    /// stack frames of the code that publishes and delivers messages.
+    /// Reports the results of a batch of publishes to the running traces.
+    ///
+    /// This method must not be inlined. Inlining would add a large `LoopView` to the stack frames of the code that
+    /// publishes and delivers messages. The same applies to the other `trace` methods on that path.
     @inline(never) func trace(_ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn) {
         monitoring.watches.trace(batch, results, view, &turn)
     }
@@ -150,8 +152,8 @@ package final class MonitoringHandler {
     /// Handles the timeout of a census (a count of the cluster's clients).
     func censusIsDue(_ number: UInt64, _ turn: inout Turn) { monitoring.censusIsDue(number, &context.sessions, &turn) }
 
-    /// Asks the other event loops to keep sending events for each trace. Also tells the operator about messages that
-    /// have not reached every node.
+    /// Renews each trace, so that the other event loops keep sending its events. Also tells each trace's client which
+    /// of the traced messages have not reached every node.
     func renewTraces(_ turn: inout Turn) { monitoring.traces.renew(&turn) }
 
     /// Handles trace events sent by an event loop on this or another node.
@@ -163,7 +165,8 @@ package final class MonitoringHandler {
     /// Handles a request to report events for a trace.
     func watch(_ order: TraceOrder, _ turn: inout Turn) { monitoring.watches.watch(order, view, &turn) }
 
-    /// Stops sending events to each trace that has not repeated its ``TraceOrder`` in time.
+    /// Stops sending events to traces whose ``TraceOrder`` has expired. An order expires unless the trace sends it
+    /// again in time.
     func endExpiredOrders(_ turn: inout Turn) { monitoring.watches.endExpiredOrders(&turn) }
 
     /// Remembers that a subscription was refused, and reports it to traces.
@@ -177,7 +180,7 @@ package final class MonitoringHandler {
     /// Remembers who is connected to an event loop of another node.
     func noteUsers(_ list: UserList) { monitoring.watches.noteUsers(list) }
 
-    /// Pings clients to check that they have read their messages.
+    /// Pings the clients that were sent traced messages. A client's answer proves that it has read those messages.
     func receiptsAreDue(_ turn: inout Turn) { monitoring.watches.receiptsAreDue(&turn) }
 
     /// Handles the result of a `.ping` effect: the client has answered the ping.
@@ -190,8 +193,8 @@ package final class MonitoringHandler {
         monitoring.watches.outputMeasured(connection, state, &turn)
     }
 
-    /// Traces the messages that a session reads from the log while catching up, and any ranges of messages that it has
-    /// missed.
+    /// Traces a read from the log by a session that is catching up. `items` are the messages that were read. `gaps` are
+    /// the ranges of messages that the session has missed.
     func trace(
         _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
         _ topic: TopicIndex, _ turn: inout Turn

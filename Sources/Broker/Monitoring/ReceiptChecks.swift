@@ -21,7 +21,7 @@ package struct OutputState: Equatable, Sendable {
 /// A successful write proves little: a hung client still accepts bytes until the socket buffers are full. So the node
 /// sends a ping after the message. Clients read frames in order, so the pong proves that the message was read.
 struct ReceiptChecks {
-    /// The maximum number of trace events that can wait for a client to answer a ping. The node reports further events
+    /// The maximum number of trace events that can wait for a pong. Beyond this limit, the node reports new events
     /// without checking that the client has read the message.
     static let limit = 1_000
     /// How long a client has to answer before it is reported as not reading.
@@ -42,7 +42,8 @@ struct ReceiptChecks {
         var checks: [Check] = []
         /// The ping that the client has not answered yet. Its pong will confirm the first `count` entries of `checks`.
         var ping: (number: UInt64, count: Int)?
-        /// The deadline for the pong. After it, the node checks how much output is queued for the client.
+        /// When the client must have answered the ping. If it has not, the node measures how much output is queued for
+        /// the client.
         var due: MonotonicTime
     }
 
@@ -68,14 +69,16 @@ struct ReceiptChecks {
     /// The earliest deadline for a pong from any client.
     var nextDue: MonotonicTime { clients.values.map(\.due).min() ?? .distantFuture }
 
-    /// Returns the connections whose clients have not answered in time.
+    /// Returns the connections whose clients have not answered a ping in time. The caller then measures how much output
+    /// is queued for each of them.
     mutating func connectionsToMeasure(at now: MonotonicTime) -> [ConnectionID] {
         let due = clients.filter { $0.value.due <= now }.keys.sorted()
         for connection in due { clients[connection]?.due = now + Self.timeout }
         return due
     }
 
-    /// Removes and returns the checks that the client's pong confirms.
+    /// Handles a client's pong for the ping `number`. Removes and returns the checks that were added before that ping
+    /// was sent, because the client has now read their messages.
     mutating func answered(_ connection: ConnectionID, _ number: UInt64, at now: MonotonicTime) -> [Check] {
         guard let ping = clients[connection]?.ping, ping.number == number else { return [] }
         let passed = Array(clients[existing: connection].checks.prefix(ping.count))

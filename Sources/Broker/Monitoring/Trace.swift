@@ -22,15 +22,17 @@ struct Trace {
     var answers: [NodeID: (loops: Int, answered: Set<Int>)] = [:]
     /// The cluster members as last reported to the operator.
     var members: [NodeID: (name: String, trouble: String?, lag: UInt64)] = [:]
-    /// Whether all nodes have answered, or the timeout has expired.
+    /// Whether the trace has finished waiting for the nodes' first reports. This happens when all nodes have reported,
+    /// or at the time `answersDue`.
     var isReady = false
     /// Whether the traced user is connected to any node.
     var hasFoundUser = false
-    /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
+    /// For each unreachable node, whether the user that this trace follows was connected to it. A node has no entry if
+    /// the answer is unknown.
     var formerNodes: [NodeID: Bool] = [:]
-    /// The unreachable nodes for which the operator has already been told who was connected to them.
+    /// The unreachable nodes whose users this trace has already reported to the operator.
     var describedNodes: Set<NodeID> = []
-    /// The subscribers that were reported, by node and connection.
+    /// The subscribers that the nodes have reported to this trace, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]
     /// The newest messages, and the nodes that they have reached.
     private(set) var messages: [Journey] = []
@@ -70,8 +72,8 @@ struct Trace {
         return true
     }
 
-    /// Call this after reporting that a message is missing at `node`. It prevents a second report when the timeout
-    /// expires.
+    /// Stops waiting for a message to reach `node`. Call this after reporting the message as missing there. Otherwise,
+    /// the timeout would report it again.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)
@@ -89,7 +91,8 @@ struct Trace {
         if let location = client.location { clients[node]?[location] = nil }
     }
 
-    /// Removes and returns the subscribers of `node`, sorted. Call it when the node becomes unreachable.
+    /// Removes the subscribers that are connected to `node`, and returns them sorted. Call it when `node` becomes
+    /// unreachable.
     mutating func removeClients(of node: NodeID) -> [TraceEvent.Client] {
         (clients.removeValue(forKey: node) ?? [:]).sorted {
             ($0.key.loop, $0.key.connection) < ($1.key.loop, $1.key.connection)
@@ -97,7 +100,8 @@ struct Trace {
         .map(\.value)
     }
 
-    /// Returns messages that should have reached all nodes by now. Each message is returned only once.
+    /// Returns the traced messages whose time for reaching all nodes has run out, whether or not they have arrived.
+    /// Each message is returned only once.
     mutating func newlyOverdueMessages(at now: MonotonicTime) -> [Journey] {
         var due: [Journey] = []
         for index in messages.indices

@@ -14,7 +14,7 @@ package struct TraceEvent: Equatable, Sendable {
         case missing
         /// The result of delivering a message to one subscriber. See the event's `outcome`.
         case delivery
-        /// The event's `outcome` describes the current state of one subscriber.
+        /// A report on the current state of one subscriber. See the event's `outcome`.
         case subscriber
         /// There are more subscribers than the trace lists. The event's ``count`` says how many are not listed.
         case more
@@ -48,7 +48,7 @@ package struct TraceEvent: Equatable, Sendable {
         case filtered
         /// The subscriber may not read the topic or the row.
         case forbidden
-        /// The subscriber is in a queue group, and the message goes to only one member of that group.
+        /// The subscriber is in a queue group, so another member of the group may get the message instead.
         case group
         /// The client has not subscribed to the topic.
         case unsubscribed
@@ -138,15 +138,15 @@ package struct TraceSubject: Equatable, Sendable {
     /// Whether messages of this topic can be part of the trace.
     func includes(_ topic: TopicName) -> Bool { self.topic?.matches(topic) ?? true }
 
-    /// Whether the trace shows where this publisher's messages come from, and which nodes they reach.
+    /// Whether the trace shows where the messages from `publisher` entered the cluster, and which nodes they reached.
     func showsOrigin(of publisher: String) -> Bool { topic != nil || publisher == user }
 
-    /// Whether the trace follows this publisher's messages to every subscriber. If false, the trace follows them only
-    /// to the traced user.
+    /// Whether the trace shows all deliveries of the messages from `publisher`. If false, it shows only the deliveries
+    /// to ``user``.
     func showsAllSubscribers(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
 }
 
-/// Identifies a trace. The event loop that serves the operator's connection assigns `number`.
+/// Identifies a trace by the event loop that started it, and by a number that this loop assigned.
 package struct TraceID: Hashable, Sendable {
     /// The id and epoch of the node to which the operator is connected.
     package let origin: Origin
@@ -165,12 +165,12 @@ package struct TraceID: Hashable, Sendable {
 package struct TraceOrder: Equatable, Sendable {
     package let id: TraceID
     package let subject: TraceSubject
-    /// Whether the loop must report the current state of the subscribers.
+    /// Whether the event loop must report if the traced topic's subscribers currently receive its messages.
     package var explains: Bool
-    /// Whether the loop must keep sending trace events for new messages. If this flag and `explains` are both false,
-    /// the trace ends.
+    /// Whether the loop must keep sending trace events for new messages. To end a trace, send an order in which both
+    /// `follows` and `explains` are false.
     package var follows: Bool
-    /// Whether the receiving loop must forward this request to the other loops of its node.
+    /// Whether the event loop that receives this `TraceOrder` must forward it to the node's other loops.
     package var isForNode: Bool
 
     package init(id: TraceID, subject: TraceSubject, explains: Bool, follows: Bool, isForNode: Bool) {
@@ -190,11 +190,11 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the reporting node.
+    /// The number of event loops on the reporting node. It is set only in the last report of a loop's answer, and is 0
+    /// in all other reports.
     ///
-    /// When ``TraceOrder/explains`` is true, the receiver waits for an answer from every loop, so it must know how many
-    /// loops there are. A loop's answer can consist of several reports. Only the last of them carries the number. In
-    /// all other reports, this field is 0.
+    /// A trace can ask every loop for an answer (``TraceOrder/explains``). This number tells the receiver how many
+    /// answers to wait for.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

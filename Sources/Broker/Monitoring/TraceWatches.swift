@@ -1,14 +1,14 @@
 import Model
 
-/// Produces this event loop's trace events, which describe what happens to messages. ``Traces`` collects the events on
-/// the operator's node.
+/// Produces this event loop's trace events, which describe what happens to messages. The events go to the node to which
+/// the operator is connected, where ``Traces`` collects them.
 ///
 /// When no trace is active, the only cost per message is a check for an empty list.
 package struct TraceWatches {
     /// The maximum number of traces for which a loop reports events. Requests for further traces are ignored.
     private static let watchLimit = 64
-    /// How long a loop keeps reporting for a trace that is not renewed. After this time, the operator is assumed to be
-    /// gone.
+    /// How long an event loop keeps sending events to a trace after the trace was last renewed. After this time, the
+    /// loop assumes that the operator who started the trace is gone.
     private static let orderLimit: Duration = .seconds(10)
 
     private let location: ShardLocation
@@ -17,8 +17,8 @@ package struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// The users who are connected to other nodes.
     private var users = KnownUsers()
-    /// For each trace, the number of clients that must still answer a ping before the report on subscribers is
-    /// complete. See ``ReceiptChecks``.
+    /// For each trace, the number of clients that have yet to answer a ping (see ``ReceiptChecks``). Until they have
+    /// answered, the trace's report about the subscribers is incomplete.
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.
@@ -56,7 +56,7 @@ package struct TraceWatches {
 
     // MARK: Orders
 
-    /// Carries out an order to start, renew or end a trace on this loop.
+    /// Starts, renews or ends a trace on this event loop, as `order` says.
     private mutating func apply(_ order: TraceOrder, at now: Now) {
         let index = watches.firstIndex { $0.id == order.id }
         if let index, order.follows {
@@ -76,8 +76,8 @@ package struct TraceWatches {
         return false
     }
 
-    /// Starts or continues to send events for a trace. If `order.explains` is true, also reports whether the topic's
-    /// subscribers currently receive its messages.
+    /// Starts, renews or ends a trace, as `order` says. If `order.explains` is true, also reports whether the traced
+    /// subscribers are currently receiving messages.
     package mutating func watch(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         if order.isForNode {
             var own = order
@@ -103,10 +103,10 @@ package struct TraceWatches {
 
     // MARK: Current state
 
-    /// Reports the current state of a topic's subscribers, or of a user.
+    /// Reports to a trace the current state of a topic's subscribers, or of a user.
     ///
-    /// If a client seems to be receiving messages, the node first pings it to check that it really reads them. The
-    /// client is reported when its pong arrives, or after a timeout.
+    /// A client can seem healthy although it has stopped reading. So the node pings such clients first, and reports
+    /// each one when it answers or when the ping times out.
     private mutating func explain(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -214,9 +214,9 @@ package struct TraceWatches {
 
     // MARK: Receipts
 
-    /// Checks whether clients have read the traced messages. Pings each client, because its pong proves that it has
-    /// read what was sent before the ping. If a client does not answer in time, measures how much output is queued for
-    /// that client.
+    /// Checks whether clients have read the traced messages, by sending each client a ping. A pong proves that the
+    /// client has read everything that was sent before the ping. If no pong arrives in time, this method asks how much
+    /// output is still queued for the client.
     package mutating func receiptsAreDue(_ turn: inout Turn) {
         for connection in receipts.unpinged {
             let number = turn.nextNumber()
@@ -278,8 +278,11 @@ package struct TraceWatches {
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Sends the results of `checks` to the traces that asked for them. A check tests whether a client has read a
-    /// message. When a trace has no more checks to wait for, its report is marked as complete.
+    /// Sends the results of `checks` to the traces that asked for them. A check pings a client to find out whether the
+    /// client is reading its messages.
+    ///
+    /// A trace's first report, on the state of its subscribers, waits for some of these checks. When the last of them
+    /// is done, this method marks that report as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {

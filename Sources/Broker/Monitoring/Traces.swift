@@ -1,9 +1,10 @@
 import Model
 
-/// The traces of the operators who are connected to this event loop.
+/// Manages the traces that operators on this event loop have started. A trace shows an operator what happens to
+/// messages across the cluster.
 ///
-/// For each trace, this loop sends a ``TraceOrder`` to the loops of every node, and repeats the order every two
-/// seconds. Those loops send back reports (see ``TraceWatches``), and this loop forwards the reports to the operator.
+/// For each trace, this loop sends a ``TraceOrder`` to the loops of every node, and sends it again every two seconds.
+/// Those loops send back reports (see ``TraceWatches``), and this loop forwards the reports to the operator.
 package struct Traces {
     /// The maximum number of traces that a loop collects.
     private static let limit = 10
@@ -78,9 +79,8 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Renews each trace on the other event loops, so that it does not expire there. Also tells the operator which
-    /// messages have not reached every node. If a trace has nothing to report, the operator gets an empty reply as a
-    /// keepalive.
+    /// Renews each trace, so that it does not expire on the other event loops. If a traced message has not reached some
+    /// node yet, tells the operator. If there is nothing to report, the operator gets an empty reply as a keepalive.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -102,7 +102,7 @@ package struct Traces {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // // If the trace follows a user, wait for the live nodes to answer before reporting a failed node. The
+                // If the trace follows a user, wait for the live nodes to answer before reporting a failed node. The
                 // user may turn out to be connected to a live node.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, loop, at: turn.now)])
@@ -214,14 +214,15 @@ package struct Traces {
         }
     }
 
-    /// Handles an event that says which users `node` had before it became unreachable. Returns true if the operator
-    /// should not see the event.
+    /// Handles an event in which another node reports who was connected to `node` before `node` became unreachable.
+    ///
+    /// - Returns: true if the event should be hidden from the operator.
     private func noteFormerUsers(_ event: TraceEvent, of node: NodeID, _ trace: inout Trace) -> Bool {
         if event.kind == .closed {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Several nodes may send this event about the same unreachable node. Show only the first event.
+        // Several nodes may report which users the unreachable node had. Show only the first report.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 

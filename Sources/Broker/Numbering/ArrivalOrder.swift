@@ -10,10 +10,10 @@ import Model
 /// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. A topic with a
 /// single publishing node has one partition, and so needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
-    /// The offset that the node had reached in each partition before the first element of `steps`.
+    /// The cursor at which the recorded order begins. The first element of `steps` follows this cursor.
     private var start: Cursor
     private var steps = Deque<Step>()
-    /// The offset that the node had reached in each partition after the last element of `steps`.
+    /// For each partition, the offset of the newest message that has reached the node.
     private var end: Cursor
 
     /// The maximum length of `steps`. When the list gets longer, the oldest entries are dropped. The message numbers in
@@ -23,9 +23,11 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// True if this step may be out of order. That happens when one of the peer's reports is lost. The next report
-        /// shows which messages the peer received in the meantime. But it does not show the order of messages from
-        /// different partitions.
+        /// Whether the real arrival order of these messages is unknown.
+        ///
+        /// A peer sends its arrival order in a series of reports. If one report is lost, the next one shows which
+        /// messages arrived in the meantime. But it does not show in which order the messages of different partitions
+        /// arrived.
         let isUnordered: Bool
     }
 
@@ -39,8 +41,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends a later report from the same node. If a report in between was lost, there is a gap between `end` and
-    /// `later.start`. The method first adds the messages in that gap.
+    /// Appends a later report from the same node. If an intervening report was lost, first adds the messages that it
+    /// covered: those between `end` and `later.start`.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -57,8 +59,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // Drop the oldest steps. Consecutive `isUnordered` steps must be dropped together, because their real order is
-        // unknown. Dropping only some of them could set `start` to a position that the node was never at.
+        // If `steps` is too long, drop its oldest elements. Consecutive elements marked `isUnordered` may have arrived
+        // in any order, so drop all of them or none. Otherwise `start` could become a position that the node never had.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)

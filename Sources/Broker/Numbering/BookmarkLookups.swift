@@ -3,13 +3,14 @@ import Model
 /// The reads that are waiting for a ``Bookmark`` (a message number) to be converted to a cursor. A read must wait if
 /// the bookmark was issued by another node, or by this node before a restart.
 ///
-/// This node first tries the conversion itself. If the result is not exact, it asks all other nodes to convert the
-/// bookmark. A node may answer with a cursor that is too early, but never with one that is too late. So this node uses
-/// the most advanced cursor.
+/// This node first tries the conversion itself. If the result is not exact, this node asks all other nodes to convert
+/// the bookmark. Each answer is either the exact cursor or an earlier one. So the cursor that is furthest ahead is the
+/// best, and this node uses it.
 package struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 
-    /// The maximum number of concurrent lookups. Further reads are refused, and clients try again.
+    /// The maximum number of concurrent lookups. If a read needs another lookup, the node refuses the read, and the
+    /// client tries again.
     private static let limit = 10_000
     /// How long a lookup waits for other nodes. A timeout is needed because one of them may have just failed.
     private static let timeout = Duration.seconds(1)
@@ -41,7 +42,8 @@ package struct BookmarkLookups {
         ask([location.origin.node], id, lookup, &turn)
     }
 
-    /// Records the cursor that a node has found for a bookmark. Returns the lookup if it is finished.
+    /// Handles a node's answer to a bookmark lookup. If this answer finishes the lookup, returns the lookup; otherwise
+    /// nil.
     package mutating func answered(_ id: RequestID, _ cursor: Cursor?, peers: [NodeID], _ turn: inout Turn) -> Lookup? {
         guard var lookup = lookups[id.number] else { return nil }
         if let cursor, cursor.messageCount >= lookup.cursor?.messageCount ?? 0 { lookup.cursor = cursor }

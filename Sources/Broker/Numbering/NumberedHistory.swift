@@ -1,9 +1,10 @@
 import Model
 
-/// A request for a topic's stored messages and their numbers. A node gives each message a number, in order of arrival
-/// (see ``Bookmark``). The topic must be a stream on disk.
+/// A request for a topic's stored messages and their numbers. A node numbers the messages in the order in which they
+/// arrive (see ``Bookmark``). The topic must be a stream on disk.
 ///
-/// The request also turns on numbering for the topic: from then on, this event loop adds numbers to live messages too.
+/// The request has a side effect: from then on, the event loop also adds numbers to the topic's new messages when it
+/// delivers them.
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start
@@ -30,8 +31,8 @@ package struct NumberedHistory: Sendable {
 
 /// The answer to a ``NumberedHistory``.
 package struct NumberedPage: Sendable {
-    /// The messages that were read. ``TopicPage/number`` is nil if the request started at a ``Bookmark`` that no node
-    /// could locate.
+    /// The messages that were read. If no node could find the ``Bookmark`` at which the read was to start, the page's
+    /// ``TopicPage/number`` is nil.
     package let page: TopicPage
     /// The position just after the topic's newest message.
     package let newest: Bookmark

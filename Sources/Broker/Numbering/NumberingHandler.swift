@@ -140,14 +140,15 @@ final class NumberingHandler {
         readNumbered(history, lookup.reference, sessionIndex, &turn)
     }
 
-    /// Schedules the next reports to the peers. A report says in which order a topic's messages arrived on this node.
-    /// Peers forget that order unless it is reported regularly.
+    /// Schedules the periodic reports that tell the peers in which order a topic's messages arrived on this node. The
+    /// reports must be repeated, because peers keep this information only for a limited time.
     func renewReports(_ turn: inout Turn) { reports.renew(&turn) }
 
     /// Ends a bookmark lookup that has taken too long.
     func lookupIsDue(_ number: UInt64, _ turn: inout Turn) { continueRead(after: lookups.remove(number, &turn), &turn) }
 
-    /// Another event loop has asked where a bookmark points, and the log has now been read. Sends that loop the answer.
+    /// Answers another event loop that asked to convert a ``Bookmark`` to a cursor. `result` is the page that was read
+    /// from the log to find the cursor.
     func bookmarkRead(_ result: Result<TopicPage, Refusal>, for lookup: RequestID, _ turn: inout Turn) {
         guard case .success(let page) = result, page.number != nil else { return sendLocation(nil, to: lookup, &turn) }
         sendLocation(page.cursor, to: lookup, &turn)

@@ -6,8 +6,8 @@ package enum NumberingMessage: Sendable {
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers `locate` with a cursor, or with nil if the node cannot find one. The cursor may point before the
-    /// bookmark, but never after it.
+    /// Answers `locate` with the cursor for the requested bookmark, or with nil if the node cannot find one. The cursor
+    /// may be earlier than the bookmark's position, but is never later.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

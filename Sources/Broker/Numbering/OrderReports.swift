@@ -1,7 +1,10 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives a topic's messages. They need this order to convert a
-/// ``Bookmark`` that this node issued into a cursor. Only topics with numbered messages are reported.
+/// Tells the other nodes in which order this event loop receives a topic's messages. This applies only to topics whose
+/// messages the node numbers.
+///
+/// A client may resume on another node with a ``Bookmark`` from this node. The other node then uses the reported order
+/// to convert the bookmark into a cursor.
 package struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
     /// The topics for which a report was sent since the last call to ``renew(_:)``.
@@ -10,12 +13,13 @@ package struct OrderReports {
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports to the other nodes. If this node fails, its clients resume on another node.
-    /// There they may get duplicates of the messages that this node had not reported yet. A short pause means fewer
-    /// duplicates.
+    /// The minimum time between two reports that tell the other nodes in which order messages arrived here.
+    ///
+    /// If this node fails, its clients resume on another node. They may then get duplicates of the messages that
+    /// arrived after the last report. So a shorter pause means fewer duplicates.
     private static let pause = Duration.milliseconds(5)
-    /// How often this node sends a report for a topic that has subscribers but no new messages. Without these reports,
-    /// the peers would forget the order of the topic's messages.
+    /// The time between two reports for an idle topic that has subscribers. A report tells the peers in which order the
+    /// topic's messages arrived. The peers forget that order unless they keep getting reports.
     static let renewalInterval = Duration.seconds(300)
 
     package init() {}
@@ -29,7 +33,8 @@ package struct OrderReports {
         reported.insert(topic.name)
     }
 
-    /// Adds a message to the next report. Call this before adding the message to the topic's latest offsets (`heads`).
+    /// Adds a message to the next report. Call this before updating `topic.heads`, because a new report must start from
+    /// the offsets before the message.
     package mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
         startReport(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)
@@ -44,8 +49,8 @@ package struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the pending reports to `nodes`. Peers forget a topic's message order unless it is reported regularly, so
-    /// this method also repeats the reports of up to `limit` topics.
+    /// Sends the waiting reports of message order to `nodes`. Also sends a reminder for up to `limit` topics, because
+    /// peers forget a topic's order unless it is reported regularly.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -70,14 +75,15 @@ package struct OrderReports {
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
 /// eventually dropped.
 package struct PeerOrders {
-    /// The recently reported orders, indexed first by topic and reporting node, and then by the event loop on that
-    /// node.
+    /// The ``ArrivalOrder``s that other nodes have reported recently. The outer key is the topic and the reporting
+    /// node. The inner key is the number of an event loop on that node.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
     private var newerSize = 0
     private var newerSince = MonotonicTime.zero
 
-    /// The limit on the total ``ArrivalOrder/size`` of the entries in `newer`. It corresponds to about 40 MB.
+    /// The size at which the table `newer` counts as full: about 40 MB of memory. The table's size is the sum of
+    /// ``ArrivalOrder/size`` over its entries.
     private static let sizeLimit = 1_000_000
     private static let ageLimit = Duration.seconds(3_600)
 
@@ -102,8 +108,8 @@ package struct PeerOrders {
         newer[key, default: [:]][loop] = order
     }
 
-    /// Converts a bookmark to a cursor; nil if no suitable cursor is known. The cursor may point to an earlier message
-    /// than the bookmark, but never to a later one.
+    /// Converts a ``Bookmark`` (a message number) to a cursor; nil if no suitable cursor is known. The result can be
+    /// inexact: the cursor can be before the bookmarked message, but never after it.
     package func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
         let key = Key(topic: topic, issuer: bookmark.issuer)
         let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }

@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry belongs to a holder, such as a connection. All entries of a holder are counted under one user. If a
-/// connection logs in as a different user, its entries move to the new user only when it adds another entry.
+/// Each entry belongs to a holder, such as a connection. All of a holder's entries count towards the user who added the
+/// newest one. So if a connection logs in as a different user, the counts change only when it adds its next entry.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]

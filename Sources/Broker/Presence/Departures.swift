@@ -40,7 +40,7 @@ struct Departures {
         return queue.remove(key)
     }
 
-    /// Removes and returns all queued departures of a topic, even if the rate limit is reached.
+    /// Removes and returns all queued departures of a topic. Ignores the rate limit on announcing departures.
     mutating func removeAll(in name: TopicName) -> [PresenceKey] {
         guard let keys = keysOfTopics.removeValue(forKey: name) else { return [] }
         for key in keys { queue.remove(key) }

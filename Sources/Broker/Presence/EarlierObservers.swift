@@ -1,7 +1,8 @@
 import Model
 
-/// Remembers the connections that were observing a topic's presence when the topic was deleted, and are still
-/// subscribed. Late presence events from the deleted topic go only to these connections.
+/// Remembers which connections were observing a topic's presence when the topic was deleted. Presence events from the
+/// deleted topic can still arrive afterwards, and only these connections receive them. A connection is forgotten when
+/// it unsubscribes.
 struct EarlierObservers {
     /// For each topic and connection, the oldest generation that the connection has observed. A topic gets a new
     /// generation when it is deleted and created again.
@@ -17,7 +18,7 @@ struct EarlierObservers {
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }
 
-    /// Whether the connection observed a deleted generation of the topic that is no newer than `generation`.
+    /// Whether the connection was observing the topic when `generation`, or an earlier generation, was deleted.
     func contains(_ connection: ConnectionID, of name: TopicName, generation: UInt32) -> Bool {
         generations[name]?[connection].map { $0 <= generation } ?? false
     }

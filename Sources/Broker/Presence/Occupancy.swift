@@ -11,8 +11,8 @@ package struct Occupancy {
     /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
     /// per topic. A subscription that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
-    /// A connection can ask to be told when a topic gets its first subscriber or loses its last one. This is the
-    /// maximum number of such topics per connection. Further topics are ignored.
+    /// The maximum number of topics that one connection can watch. Further topics are ignored. The connection is
+    /// notified when a watched topic gets its first subscriber or loses its last one.
     package static let watchLimit = 100
     /// Subscriber counts up to this value are sent as soon as the rate limit allows. Larger counts are delayed by
     /// ``countDelay``.
@@ -30,8 +30,8 @@ package struct Occupancy {
     private var countObservers: [TopicName: ConnectionList] = [:]
     /// The topics whose subscriber count is waiting to be reported after a delay.
     private var delayed: Set<TopicName> = []
-    /// The topics whose new subscriber count has not been sent yet because of the rate limit. Each of these topics has
-    /// observers.
+    /// The topics whose new subscriber count must still be sent to the clients that observe it. They wait here because
+    /// of the rate limit.
     private var unreported: PacedQueue<TopicName>
     private var userObservers: [TopicName: ConnectionList] = [:]
     /// The connections to notify when a topic gets its first subscriber or loses its last one.
@@ -55,8 +55,8 @@ package struct Occupancy {
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)
         else { return nil }
-        // Allow a little more than `limit` if the client's IP address has few subscriptions. We count by address
-        // because subscribers of ordinary topics may have no user name.
+        // A client may exceed `limit` a little if its IP address has few subscriptions. The count is per address rather
+        // than per user, because subscribers of ordinary topics can be anonymous.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return total < limit + extra ? nil : .presenceLimit(limit)
     }
@@ -68,8 +68,8 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // A subscriber with `observesUsers` may be about to join as a member. Clients must see the new subscriber count
-        // before they see the join. Joins are announced at once, so announce the count at once too.
+        // If the subscriber has `observesUsers`, announce the new subscriber count at once. Such a subscriber may join
+        // as a member next. That join is announced without delay, and clients must see the new count first.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }

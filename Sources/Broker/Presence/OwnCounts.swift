@@ -2,9 +2,10 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// If the rate is exceeded, topics wait in a queue, and only the latest count of each is announced. A topic leaves the
-/// queue if it loses all its subscribers before its first announcement. So clients cannot fill the queue by subscribing
-/// and unsubscribing.
+/// Topics that cannot be announced yet wait in a queue. When a topic's turn comes, only its latest count is announced.
+///
+/// Clients cannot fill the queue by subscribing and unsubscribing. If a topic has never been announced and its last
+/// subscriber leaves, the topic is removed from the queue.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]

@@ -1,11 +1,12 @@
 import Model
 
-/// Tracks which connections of an event loop are present in a topic or typing there. Also tracks the observers: the
-/// connections that want to be told about this. Subscriber counts are tracked separately, by ``Occupancy``.
+/// Tracks the members and observers of topics on one event loop, and who is typing. A *member* is a connection that has
+/// subscribed to a topic with presence. An *observer* is a connection that receives the topic's presence events.
+/// Subscriber counts are tracked separately, by ``Occupancy``.
 ///
-/// A topic member is a connection that has subscribed with presence. When a member joins, leaves or changes, its loop
-/// does not notify the observers directly. The loop announces the change to all loops, including itself. Each loop
-/// notifies its observers when the announcement arrives. In this way, all loops see the events in the same order.
+/// When a member joins, leaves or changes its state, the member's loop announces this to all loops, including itself.
+/// Each loop notifies its observers only when the announcement arrives. In this way, all loops see the events in the
+/// same order.
 package struct Presence {
     /// How often a connection can announce that its user has started typing. The rate is limited because all observers
     /// are notified whenever a user starts or stops.
@@ -34,9 +35,8 @@ package struct Presence {
     private var rates = PresenceRates()
     /// The "member has left" announcements that the rate limit has delayed.
     ///
-    /// Until a departure is announced, the other event loops still list the member. Their lists would keep growing if
-    /// joins were announced faster than departures. So whenever a member joins, this loop also announces one of the
-    /// delayed departures.
+    /// Whenever a member joins, this event loop also sends one of these announcements. Otherwise joins could be
+    /// announced faster than departures, and the member lists on the other loops would keep growing.
     private var departures: Departures
     private var occupancy: Occupancy
 
@@ -96,9 +96,9 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // When a member leaves, the announcement waits in a queue. To keep the queue bounded, send one waiting
-        // announcement each time a member joins. Normally, send the oldest. But if the queue says that this connection
-        // has left this topic, send that announcement, because it must come before the join.
+        // `departures` queues the members that have left but whose departure has not been announced yet. To keep the
+        // queue bounded, announce one departure for each join, normally the oldest. But if this connection is rejoining
+        // the topic and its own departure is still queued, announce that one: it must come before the join.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -156,7 +156,8 @@ package struct Presence {
                 "\"state\" has \(state.count) bytes; it may have at most \(settings.presence.stateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
-        // Setting the first state counts as part of joining, so the rate limit does not apply to it.
+        // When a member sets its state for the first time, that counts as part of joining. The rate limit does not
+        // apply.
         let isFirst = entry.state.isEmpty && !state.isEmpty
         guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
             return turn.refuse(.rateLimited, participant.connection, reference)
@@ -166,8 +167,10 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Call this when a connection logs in as another user. The login counts as one presence change in each topic where
-    /// the connection is a member. Returns false if that exceeds the rate limit for presence changes.
+    /// Applies the rate limit for presence changes when a connection logs in as a different user. The login counts as
+    /// one change in each topic where the connection is present.
+    ///
+    /// - Returns: false if the limit is exceeded.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         let names = members[participant.connection]?.keys.sorted() ?? []
         return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
@@ -206,8 +209,8 @@ package struct Presence {
         announce(name, entry, participant, &turn)
     }
 
-    /// Reports a presence change in a topic that has been deleted. Only connections that observed the topic before its
-    /// deletion are told.
+    /// Reports a presence change in a deleted topic. The report goes only to connections that were already watching the
+    /// topic's presence before the deletion.
     func formerMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let generation = event.entry.generation else { return }
         let name = event.key.scope.topic
@@ -249,10 +252,10 @@ package struct Presence {
 
     // MARK: Subscriptions that other clients can see
 
-    /// Checks the limits for a subscription that other clients can see. Call it just before the subscription becomes
-    /// live. Returns nil if the subscription is allowed.
+    /// Checks the presence limits before a subscriber is shown as a member of a topic, or added to its subscriber
+    /// count. Returns nil if the subscription is allowed. Call it just before the subscription becomes live.
     ///
-    /// - Parameter announced: the number of presence entries that already count towards this event loop's limit.
+    /// - Parameter announced: the current number of presence entries, to compare with this event loop's limit.
     func joinRefusal(
         _ task: SubscribeTask, in name: TopicName, of session: Session, announced: Int, at now: MonotonicTime
     ) -> Refusal? {
@@ -264,8 +267,8 @@ package struct Presence {
         return refusal(of: task.filter, task.presence, task.connection, announced: announced)
     }
 
-    /// Called when a client ends or replaces a subscription. This counts towards the client's rate limit for presence
-    /// changes, unless the subscription was invisible to other clients.
+    /// Counts one change towards the client's rate limit for presence changes. Call this when the client ends or
+    /// replaces a subscription. Does nothing if other clients could not see the subscription.
     mutating func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) {

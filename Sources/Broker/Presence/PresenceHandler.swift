@@ -20,8 +20,9 @@ final class PresenceHandler {
     /// For each topic, how many subscriptions have the option ``OccupancyOptions/counted``, across all nodes.
     var subscriberCounts: [TopicName: Int] { presence.subscriberCounts }
 
-    /// Checks the presence limits for a subscription that other clients can see, just before it becomes active. Returns
-    /// nil if the subscription is allowed.
+    /// Checks the presence limits just before a subscription becomes active. Returns nil if the subscription is
+    /// allowed. The limits apply only if the subscriber will be listed as a member of the topic, or included in its
+    /// subscriber count.
     func joinRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, at now: MonotonicTime) -> Refusal? {
         guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact else {
             return nil
@@ -107,8 +108,8 @@ final class PresenceHandler {
         context.sessions[sessionIndex].completeDeferredReply()
         context.sessions[sessionIndex].reads.readEnded()
         let checked = authorizer.permitted(result, of: name, generation: nil, sessionIndex, &turn)
-        // A session can subscribe to a topic that does not exist yet, and may then list the members. `checked` would
-        // refuse that request because the topic is missing, so use `result` for such a session.
+        // A session may list the members of a topic that it has subscribed to, even if the topic does not exist yet.
+        // The permission check above fails for a missing topic, so ignore the check in this case.
         switch authorizer.isWaiting(sessionIndex, for: name) ? result : checked {
         case .success(let list):
             let current = list.limited(to: context.topics[name]?.definition.generation)
@@ -146,7 +147,8 @@ final class PresenceHandler {
             filter, options, before: before, participant, generation: generation, channel: channel, &turn)
     }
 
-    /// Announces the next batch of members that have left. The rate limit delayed these announcements.
+    /// When many members leave at once, a rate limit delays the announcements of their departures. This method sends
+    /// the next batch of delayed announcements.
     func announceWaitingDepartures(_ turn: inout Turn) { presence.announceWaitingDepartures(&turn) }
 
     /// Changes the state that a member shows to others.
@@ -155,8 +157,8 @@ final class PresenceHandler {
         _ turn: inout Turn
     ) { presence.setState(name, state, reference, participant, &turn) }
 
-    /// Call this when a connection logs in as another user. Counts the login toward the rate limit for presence
-    /// changes. Returns false if that limit is exceeded.
+    /// Call this when a connection logs in as another user. Such a login is a presence change, and presence changes
+    /// have a rate limit. Returns false if the login exceeds that limit.
     func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         presence.chargeUserChange(of: participant, at: now)
     }
@@ -166,8 +168,8 @@ final class PresenceHandler {
         presence.userChanged(participant, from: previous, &turn)
     }
 
-    /// Called when a topic is deleted, for each subscription that waits for the topic to be created again. The
-    /// subscriber remains a member or an observer in the meantime.
+    /// Keeps a subscriber as a member or an observer of a deleted topic. Called for each subscription that waits for
+    /// the topic to be created again.
     func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         presence.retainAfterDeletion(of: topic, participant, &turn)
     }
@@ -181,7 +183,8 @@ final class PresenceHandler {
     /// Sends a topic's member count. Used when the topic has too many members to report each one.
     func countIsDue(_ name: TopicName, _ turn: inout Turn) { presence.countIsDue(name, &turn) }
 
-    /// Called when a client ends or replaces a subscription. Counts this as one change towards the presence rate limit.
+    /// Counts one change towards a client's presence rate limit, because the client has ended or replaced a
+    /// subscription. Does nothing if other clients could not see the subscription.
     func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) { presence.chargeLeaving(filter, old, participant, at: now) }

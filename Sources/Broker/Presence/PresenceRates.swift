@@ -6,12 +6,12 @@ import Model
 /// Joining a topic and closing the connection do not count, so that many connections of one user can reconnect at the
 /// same time.
 ///
-/// Leaving is never refused. Instead, a client that has reached a limit cannot join. This is what slows down a client
+/// A client that has made too many changes can still leave topics, but it cannot join any. This slows down a client
 /// that keeps joining and leaving.
 struct PresenceRates {
     /// The maximum number of changes per second that a client may make in one topic.
     private static let topicLimit = 100
-    /// The maximum number of changes per second that a client makes in all topics together.
+    /// The maximum number of presence changes per second that a client is allowed to make, across all topics.
     private static let totalLimit = 2_000
 
     /// The changes in the current second.

@@ -62,10 +62,10 @@ final class Deliverer: RecordDeliverer {
     /// itself.
     func deliverPending(_ turn: inout Turn) { if !isBehind { startDelivery(of: context.ledger.drainMailbox(), &turn) } }
 
-    /// Starts to deliver `batch`, and stops at the work limit of one step.
+    /// Starts to deliver the records in `batch`. Stops when it has done the work allowed for one step.
     ///
-    /// `batch` must contain all records from the mailbox. Call this only when no other delivery is in progress
-    /// (`isBehind` is false).
+    /// The caller must first empty the loop's mailbox into `batch`. Call this only when no other delivery is in
+    /// progress (`isBehind` is false).
     private func startDelivery(of batch: [Sequenced], _ turn: inout Turn) {
         backlog.fill(with: (batch, false))
         deliverStep(&turn)
@@ -74,7 +74,8 @@ final class Deliverer: RecordDeliverer {
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { deliverAll(through: context.ledger.drainMailbox(), &turn) }
 
-    /// Delivers the backlog and then `batch`. `batch` must hold everything that was in the mailbox.
+    /// Delivers the records in the backlog, and then those in `batch`. The caller must first move all records from the
+    /// loop's mailbox into `batch`.
     func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
         deliverBacklog(upTo: .max, through: .max, &turn)
         backlog.fill(with: (batch, false))
@@ -184,8 +185,8 @@ final class Deliverer: RecordDeliverer {
 
     /// Marks a topic's messages as delivered, up to the offsets in `heads`.
     ///
-    /// In-memory topics need this. Other nodes forward their messages only after this node has asked for the topic.
-    /// Messages from before that time never arrive, so this node must not wait for them.
+    /// This is needed for in-memory topics. Other nodes start to forward such a topic's messages only when this node
+    /// asks for them. Earlier messages never arrive, so this node must not wait for them.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = context.topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {

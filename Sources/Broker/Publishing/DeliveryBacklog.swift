@@ -1,20 +1,22 @@
 import Model
 
-/// The records that a shard has taken from its mailbox, but has not delivered yet.
+/// The records that a shard has taken from its mailbox and must still deliver.
 ///
-/// One record can have thousands of receivers. To stay responsive, the shard delivers in short *steps*. Between steps,
-/// the event loop sends the output and checks whether its sockets need attention.
+/// A record can have thousands of receivers: a message goes to subscribers and consumers, and a topic change goes to
+/// the affected subscriptions. To stay responsive, the shard delivers in short *steps*. Between steps, the event loop
+/// sends the output and checks whether its sockets need attention.
 ///
-/// For a message, the receivers are subscribers and consumers. For a topic change, they are the affected subscriptions.
+/// The shard refills the backlog only when the backlog is empty. So the backlog never holds more records than fit in a
+/// mailbox.
 ///
-/// The backlog is refilled only when it is empty, so it never grows larger than a mailbox. For work that must wait
-/// until certain records are delivered, see ``Prerequisite`` and ``WaitingInputs``.
+/// Some work must wait until certain records are delivered; see ``Prerequisite`` and ``WaitingInputs``.
 struct DeliveryBacklog {
     /// Large messages take more work to deliver, so their receivers count more towards `receiversPerStep`. Each
     /// receiver counts as one, plus one for every 4 KiB of the message.
     static let bytesPerReceiver = 4_096
 
-    /// Once a step has delivered to this many receivers, it finishes the current record and then ends.
+    /// How many receivers one delivery step serves. A step never stops in the middle of a record, so it can exceed this
+    /// number.
     let receiversPerStep: Int
     private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.

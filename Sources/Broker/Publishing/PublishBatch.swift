@@ -5,8 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// The tables from which this batch deletes rows. A row must be read before it can be deleted. The shard starts
-    /// those reads after it has passed the batch to the sequencer.
+    /// The tables from which this batch deletes rows. To delete a row, the shard must first read it. The shard passes
+    /// the batch to the sequencer, and then starts reading the rows from these tables.
     var removals: Set<TopicName> = []
 
     package struct Entry {
@@ -16,8 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
-        /// The size of the message in bytes, if the message is held back until a row has been deleted; otherwise 0.
-        /// These bytes count towards the connection's limit on pending data.
+        /// The size of the message in bytes, if it must wait for a row deletion in its table; otherwise 0. These bytes
+        /// count towards the connection's limit on pending data.
         var heldBytes = 0
 
         package init(
@@ -32,8 +32,8 @@ package struct PublishBatch {
         }
     }
 
-    /// Reserves memory for `count` publishes, but for no more than 32. `count` is only an upper bound, and the batch
-    /// may turn out to be much smaller.
+    /// Reserves memory for `count` publishes, up to a maximum of 32. The maximum avoids waste, because the batch may
+    /// turn out to be much smaller than `count`.
     mutating func reserve(forUpTo count: Int) {
         drafts.reserveCapacity(min(count, 32))
         entries.reserveCapacity(min(count, 32))

@@ -101,8 +101,8 @@ final class Publisher {
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
-        // Look up the last value of each row that is to be deleted. The lookup must see all earlier writes, even those
-        // that have not been delivered yet.
+        // Look up the last value of each row that will be deleted. The lookup must see all earlier writes. So if this
+        // event loop has not delivered all of them yet, read to the end of the log.
         let last = deliverer.isBehind ? context.ledger.lastSequence : context.topics.deliveredThrough
         for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, &turn) }
     }
@@ -134,8 +134,8 @@ final class Publisher {
         }
     }
 
-    /// Before a row is deleted, its last value is read from the log, and publishes to its table must wait. This method
-    /// receives the value and lets those publishes continue.
+    /// Continues the deletion of a row, now that the row's value has been read from the log. Also resumes the publishes
+    /// to the row's table, which had to wait for that read.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
         // Apply the pending records first, because one of them may have deleted the table.
         context.deliverPending(&turn)

@@ -7,20 +7,21 @@ package struct FieldCatalog: Sendable {
     /// The maximum nesting depth at which the catalog looks for fields. An object or array at this depth counts as a
     /// single field.
     private static let depthLimit = 8
-    /// The maximum number of paths in the catalog. If the messages have more, the catalog is incomplete, and queries
-    /// are allowed to use names that are not in the catalog.
+    /// The maximum number of field paths, such as `a.b`, in the catalog. If the messages contain more paths, the
+    /// catalog is incomplete. A query may then use field names that the catalog does not list.
     private static let nodeLimit = 4_000
-    /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
-    /// repeats the keys of its parents.
+    /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because a path such as
+    /// `a.b.c` repeats the keys of its parents.
     ///
-    /// The limit also keeps altered keys out of the catalog: `streamSafe` alters only keys that are longer than this.
+    /// The JSON reader may alter keys longer than 256 bytes (see `streamSafe`). With this limit, such keys never enter
+    /// the catalog.
     private static let pathLimit = 256
 
     /// What was found at one path.
     private struct Node {
         let steps: [FieldPath.Step]
         let isInArray: Bool
-        /// The size of the keys in `steps`.
+        /// The total length of the JSON keys in `steps`, in bytes.
         var pathBytes = 0
         var members: [String: Int] = [:]
         /// The indexes of the object's members, keyed by lowercase name. Names that differ only in case share one
@@ -29,16 +30,18 @@ package struct FieldCatalog: Sendable {
         /// The lengths of the object's keys, counted in dot-separated parts. For example, `a` has 1 part and `b.c` has
         /// 2.
         var levelCounts: Set<Int> = []
-        /// If the value was an array: the index of the one `Node` that describes all of its elements.
+        /// The index of the `Node` that describes the elements of an array. All elements share that node. Nil if no
+        /// array was read at this path.
         var elements: Int?
         var isField = false
         /// The type of the values, ignoring nulls.
         var type: ValueType?
-        /// Whether this path may have unknown nested fields, because its value was null or was nested too deeply to
-        /// search.
+        /// Whether more fields might exist below this path. True if a value at this path was null, or was nested too
+        /// deeply to inspect.
         var isOpen = false
 
-        /// Whether the structure of this value is unknown. If so, a query may ask for any field inside the value.
+        /// Whether the messages read so far do not reveal which fields exist below this path. If so, a query may use
+        /// any field name below the path.
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 
@@ -114,8 +117,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
-        // Skip the lookup for a key longer than `pathLimit`. The catalog never holds such a key, and hashing it is very
-        // slow if it has many Unicode combining marks.
+        // Do not look up a key that is longer than `pathLimit`, because the catalog stores only shorter keys. The
+        // lookup could also be very slow if the key has many Unicode combining marks.
         if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
         nodes[fieldIndex].members[key] = member
@@ -183,7 +186,8 @@ package struct FieldCatalog: Sendable {
         guard let first = rest.first else { return candidates.append(Candidate(steps: steps, fit: fit)) }
         let node = nodes[fieldIndex]
         if node.letsAnyName {
-            // Only the first `.open` candidate is used, so do not add another.
+            // The structure of this value is unknown, so any name inside it matches (`.open`). One such match is
+            // enough.
             if candidates.contains(where: { $0.fit == .open }) { return }
             return candidates.append(Candidate(steps: steps + rest, fit: .open))
         }
@@ -237,7 +241,7 @@ package struct FieldCatalog: Sendable {
     /// The top-level keys of the messages.
     package var keys: Set<String> { Set(nodes[0].members.keys) }
 
-    /// The names of all fields, including those that hold objects. They are used to suggest names to the user.
+    /// The names of all fields, including fields that hold objects. Suggestions for the user are taken from this list.
     package var names: [String] {
         nodes.dropFirst().filter { !$0.isInArray }.map { FieldPath($0.steps).name }
     }

@@ -5,8 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A field name that has not appeared in any message yet. In an object, it selects the member with exactly this
-        /// key, or else a member whose key differs only in case. In an array, the name is read as an index.
+        /// A name as it is written in a query. In an object, it selects the member with exactly this key. If there is
+        /// no such member, it ignores case. In an array, the name is read as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

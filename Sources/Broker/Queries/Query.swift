@@ -40,10 +40,10 @@ package struct Query: Sendable {
     package enum Columns: Sendable {
         /// `*` expands to the fields found in the topic's newest 1,000 messages. SQLite chooses the column names.
         case fields
-        /// `*` expands to two columns, `_key` and `_value`, which together hold the whole message.
+        /// Shows each message as a key and a value: `*` expands to the two columns `_key` and `_value`.
         ///
-        /// A column that selects a field is named after the last part of the field's path (`b` for `a.b`). A column
-        /// that calls a function is named after the function. If a row comes from a single message, ``QueryRow/origin``
+        /// If a column selects a field, its name is the last part of the field's path (`b` for `a.b`). If a column
+        /// calls a function, its name is the function's name. If a row comes from a single message, ``QueryRow/origin``
         /// identifies that message. Partitions are shown as numbers.
         case messages
     }

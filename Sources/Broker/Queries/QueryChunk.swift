@@ -29,9 +29,9 @@ package struct QueryColumn: Sendable, Equatable {
     /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
     /// differently.
     package let role: Role
-    /// The top-level field names that earlier columns already use. A `SELECT *` over a join merges several messages
-    /// into one object, so their field names can clash. If a field of this column's message has a name in this set, the
-    /// field is renamed.
+    /// The field names that earlier columns already use. A `SELECT *` over a join merges the top-level fields of
+    /// several messages into one object. To avoid a clash, a field from this column is renamed if its name is in this
+    /// set.
     ///
     /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
     package let taken: Set<[UInt8]>
@@ -40,7 +40,7 @@ package struct QueryColumn: Sendable, Equatable {
         case plain
         /// The column that `*` produces for a message's key.
         case key
-        /// The column that `*` produces for the message itself.
+        /// A column of `SELECT *` that holds a whole message.
         case message
     }
 
@@ -94,7 +94,7 @@ package struct QueryFigures: Sendable, Equatable {
     package var started = WallTime(milliseconds: 0)
     /// The limits that apply to the query. Each one was set by the client or by the node.
     package var limits = QueryLimits()
-    /// What was read from each topic, in the order in which the query names them.
+    /// What the query read from each topic. The topics are in the same order as in the query.
     package var sources: [Source] = []
 
     /// What was read from one topic.
@@ -105,8 +105,8 @@ package struct QueryFigures: Sendable, Equatable {
         package var bytes: UInt64 = 0
         /// The number of messages that are not valid JSON.
         package var unreadable: UInt64 = 0
-        /// The number of messages in the topic. It is 0 for a table that might contain rows hidden from the user,
-        /// because the number would reveal those rows.
+        /// The number of messages in the topic. For a table in which some rows may be hidden from the user, the value
+        /// is 0. The real number would tell the user how many rows are hidden.
         package var total: UInt64 = 0
 
         package init(topic: TopicName) {

@@ -114,8 +114,8 @@ final class QueryHandler {
             turn.emit(.cancelQuery(id))
             context.sessions.completeDeferredReply(of: running.connection)
             turn.refuse(refusal, running.connection, running.reference)
-            // Start the next query from a timer. This method can be called while records are being delivered, and
-            // starting a query here could begin a second delivery in the middle of the first.
+            // Use a timer to start the next query later. This method can run in the middle of a delivery of records. If
+            // the query started right now, it could begin a second delivery before the first has finished.
             turn.schedule(.queuedQueries(running.connection), at: turn.now.monotonic)
         }
     }
@@ -129,8 +129,8 @@ final class QueryHandler {
         let principal = context.sessions[sessionIndex].principal
         let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
         guard hidesMessages, !context.access.isAdmin(principal) else { return nil }
-        // The query still filters rows with the token that the session had when the query started. The session may have
-        // a new token by now. Continue only if the new token can read every row that the old one could.
+        // The session may have replaced its token since the query started, but the query still reads with the old
+        // token's rights. So continue only if the new token can read every row that the old one could.
         if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
@@ -141,7 +141,7 @@ final class QueryHandler {
             && context.topics[definition.name]?.definition.kind == definition.kind
     }
 
-    /// Sends the last reply of a query, and starts the next queued query.
+    /// Ends a query by sending its final reply, and starts the next queued query.
     private func sendLastReply(_ id: QueryID, _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: () -> Reply) {
         guard let running = queries.remove(id) else { return }
         context.sessions.completeDeferredReply(of: running.connection)
@@ -162,8 +162,8 @@ final class QueryHandler {
             count += 1
         }
         for query in queries.running(id, of: connection) {
-            // An earlier iteration of this loop may have ended this query. Cancelling a query starts the next one in
-            // the queue. Starting a query applies any pending permission changes, and those can end other queries.
+            // This query may have ended already, as a side effect of cancelling an earlier one. Each cancellation
+            // starts the next queued query. That start applies pending permission changes, which can end other queries.
             guard let number = queries[query]?.chunks else { continue }
             turn.emit(.cancelQuery(query))
             sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }

@@ -15,8 +15,8 @@ package struct RunningQueries {
     /// The maximum size of a short statement, in bytes. After the node has parsed a longer statement, it delays the
     /// connection's next query.
     private static let shortStatementBytes = 2_048
-    /// After parsing a long statement, the node delays the connection's next query. This is the delay per byte of SQL.
-    /// It is about four times as long as parsing a byte takes in the worst case.
+    /// How long a connection's next query must wait after the node has parsed a long statement, per byte of that
+    /// statement. The wait is about four times the worst-case parsing time.
     private static let pausePerByte: Duration = .microseconds(2)
 
     /// A waiting query.
@@ -67,7 +67,8 @@ package struct RunningQueries {
     /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
     /// long statement takes tens of milliseconds, and a connection can have many of them waiting.
     mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
-        // A statement over the size limit needs no pause, because the node has refused it without parsing it.
+        // Only long statements delay the next query. Statements over the size limit do not, because the node refuses
+        // them without parsing them.
         let size = sql.utf8.count
         guard size > Self.shortStatementBytes, size <= SQLStatement.limit else { return }
         pausedConnections.insert(connection)
@@ -157,7 +158,7 @@ package struct RunningQuery {
     let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false
-    /// The number of chunks with rows sent so far.
+    /// How many chunks of rows have been sent so far.
     package fileprivate(set) var chunks = 0
 
     package init(

@@ -64,21 +64,23 @@ extension SQLParser {
         return (parts[..<count].joined(separator: "."), parts[count...].joined(separator: "."))
     }
 
-    /// The tables that each `SELECT` can use: its own tables and those of the enclosing `SELECT`s.
+    /// For each `SELECT`, returns the tables that it can use, as indexes into `found`. A `SELECT` can use its own
+    /// tables and those of the `SELECT`s around it.
     private func visibleTables(_ found: [SQLStatement.Table]) -> [[Int]] {
         var own: [Int: [Int]] = [:]
         for (index, table) in found.enumerated() { own[table.scope, default: []].append(index) }
         var visible: [[Int]] = []
         for (number, scope) in scopes.enumerated() {
-            // An outer `SELECT` comes before its subqueries in `scopes`, so `visible` already has its entry.
+            // In `scopes`, an outer `SELECT` comes before its subqueries. So the parent's tables are already in
+            // `visible`.
             let outer = scope.parent.map { visible[$0] } ?? []
             visible.append(own[number].map { ($0 + outer).sorted() } ?? outer)
         }
         return visible
     }
 
-    /// For each `SELECT`, whether it has a source that is not a topic, such as a subquery. A nested `SELECT` also has
-    /// the sources of the `SELECT`s around it.
+    /// For each `SELECT`, whether it reads from something other than a topic, such as a subquery. If this is true for a
+    /// `SELECT`, it is also true for every `SELECT` nested in it.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {

@@ -7,7 +7,8 @@ struct SQLParser {
         case start, with, select, from, join, using, filter, group, order, limit
     }
 
-    /// One `SELECT`. It records the column aliases that it defines, and which `SELECT` encloses it.
+    /// What the parser knows about one `SELECT`, such as its column aliases. If the `SELECT` is a subquery, `parent`
+    /// identifies the enclosing `SELECT`.
     struct Scope {
         let parent: Int?
         var aliases: Set<String> = []
@@ -20,8 +21,8 @@ struct SQLParser {
     struct Frame {
         var scope: Int
         var clause: Clause
-        /// Whether the parser is inside the parentheses of an expression. A name in such a place never defines an
-        /// alias.
+        /// Whether these parentheses belong to an expression, as in `SELECT (a + b)`. A name inside them never defines
+        /// an alias.
         var isInner = false
         var expectsTable = false
         var mayHaveAlias = false
@@ -145,7 +146,8 @@ struct SQLParser {
         inner.isInner = true
         if let next = token(), ["SELECT", "WITH", "VALUES"].contains(next.keyword) {
             if frame.clause == .from { scopes[frame.scope].hasOtherSources = true }
-            // A subquery in a `FROM` or a `WITH` cannot use the columns of the `SELECT` that directly contains it.
+            // Choose the outer scope whose columns the subquery can use. In a `FROM` or `WITH` clause, a subquery
+            // cannot use the columns of the `SELECT` that the clause belongs to.
             let parent: Int? =
                 switch frame.clause {
                 case .with: nil
@@ -393,8 +395,8 @@ struct SQLParser {
         }
     }
 
-    /// Keywords that the parser skips, because they do not start a clause. A name after one of these keywords is never
-    /// an alias. `NULL` and `END` are not listed, because an alias can follow them.
+    /// Keywords that occur inside a clause. The parser skips them, and never treats the next name as an alias. `NULL`
+    /// and `END` do not belong in this list, because an alias can follow them.
     static let operators: Set<String> = [
         "ALL", "AND", "ASC", "BETWEEN", "BY", "CASE", "CROSS", "DESC", "ELSE", "ESCAPE", "EXISTS", "FILTER", "FULL",
         "GLOB",

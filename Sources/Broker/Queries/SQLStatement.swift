@@ -17,14 +17,15 @@ package struct SQLStatement: Sendable {
 
     /// A field in an expression.
     package struct Reference: Sendable, Hashable {
-        /// The tables that the field can belong to, as indexes in ``tables``. For a qualified name (`t.a`), that is
-        /// just the named table. Otherwise, it is every table of this `SELECT` and of the enclosing ones.
+        /// The tables that the field can belong to, as indexes in ``tables``. A qualified field, such as `t.a`, can
+        /// belong only to the table `t`. Any other field can belong to any table in its own `SELECT` or in an enclosing
+        /// `SELECT`.
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String
-        /// Whether the field must exist in every table in ``tables``, like a field in `JOIN … USING`.
+        /// Whether all the ``tables`` must have this field. For example, `JOIN … USING (id)` needs `id` in both tables.
         package let isShared: Bool
-        /// Whether the name might not be a message field at all, but a column alias or a column of a subquery.
+        /// Whether the name could also refer to a column alias or a column of a subquery, instead of a message field.
         package let mayBeOther: Bool
     }
 
@@ -107,7 +108,8 @@ package struct SQLStatement: Sendable {
         }
     }
 
-    /// The text for SQLite, with paths in quotes and without the `;` at the end.
+    /// Returns the statement as SQLite needs it. Field paths such as `Position.Latitude` are put in quotes, and the
+    /// final `;` is removed.
     ///
     /// - Parameter addition: text to insert after the result columns, such as `, "a", "b"`; can be empty.
     package func text(adding addition: String = "") -> String {

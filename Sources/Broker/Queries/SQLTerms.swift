@@ -6,7 +6,9 @@ enum SQLTerms {
     /// The maximum number of terms in one clause.
     static let limit = 63
 
-    /// - Parameter tokens: the tokens of the text that SQLite receives.
+    /// Throws an error if a clause has more than ``limit`` terms.
+    ///
+    /// - Parameter tokens: the tokens of the SQL text that will be passed to SQLite.
     static func check(_ tokens: [SQLToken]) throws(SQLError) {
         // The number of terms so far in the current `ORDER BY`, `GROUP BY` or `PARTITION BY`; nil in any other clause.
         // Each pair of parentheses has its own count.

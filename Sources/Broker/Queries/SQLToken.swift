@@ -18,7 +18,8 @@ struct SQLToken {
     /// For a quoted identifier, the text between the quotes. For a word, the word as written. Empty for other tokens.
     let name: String
 
-    /// Whether the identifier is in `[…]`. Directly after a field, as in `tags[1]`, the brackets hold an array index.
+    /// Whether the token is enclosed in square brackets. Such a token is a quoted identifier, unless it directly
+    /// follows a field: in `tags[1]`, it is an array index.
     let isInBrackets: Bool
 
     func isSign(_ sign: Unicode.Scalar) -> Bool { kind == .sign(UInt8(ascii: sign)) }
@@ -57,7 +58,10 @@ struct SQLScanner {
     private var position = 0
     private(set) var tokens: [SQLToken] = []
 
-    /// - Throws: an error if a quote is not closed, or if this scanner and SQLite would split the text differently.
+    /// Splits an SQL text into tokens.
+    ///
+    /// - Throws: an error if a quote is not closed, or if SQLite would split the text differently than this scanner
+    ///   does.
     static func tokens(of text: [UInt8]) throws(SQLError) -> [SQLToken] {
         // SQLite ignores everything after a zero byte, even inside a quote or a comment.
         if let position = text.firstIndex(of: 0) {

@@ -44,7 +44,8 @@ struct LoadBalancer<Member: Assignee> {
         return member
     }
 
-    /// Sets the nodes whose members must not be chosen. If the set changes, this takes time linear in the pool's size.
+    /// Sets the nodes to avoid. The balancer chooses no member that is connected to one of these nodes. If `nodes`
+    /// differs from the previous set, this method has to visit every member.
     mutating func avoid(_ nodes: Set<NodeID>) {
         guard nodes != avoided else { return }
         let changed = nodes.symmetricDifference(avoided)

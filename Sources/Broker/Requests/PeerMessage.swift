@@ -49,8 +49,8 @@ package enum PeerMessage: Sendable {
     /// Determines whether this message is returned to its sender if it cannot be delivered.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // Return a request only if it has not left this node yet. Otherwise, a responder may already be processing it,
-        // and the request must not go to a second responder.
+        // An undeliverable request goes back to its sender only if it never left this node. Once it has left, a
+        // responder may be processing it, so it must not be given to a second responder.
         case .request: .unsent
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
@@ -64,11 +64,11 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// Whether this message may be queued for a peer even if client traffic has filled the queue.
+    /// Whether this message may be queued for a peer even if client traffic has filled the queue. True only for
+    /// messages that revoke rights or confirm a revocation.
     ///
-    /// This is allowed only for messages that revoke rights or confirm a revocation. Ordinary clients cannot flood the
-    /// queue with such messages: only admins can send an `instruction`, and each event loop sends only one round of
-    /// `registryProbe` messages at a time.
+    /// Ordinary clients cannot use these messages to flood the queue. Only admins can send an `instruction`. Each event
+    /// loop sends only one round of `registryProbe` messages at a time.
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
@@ -94,9 +94,9 @@ package enum PeerMessage: Sendable {
     package enum Reason: UInt8, Sendable {
         /// The connection is closed or is no longer a responder. It did not receive the request.
         case absent = 0
-        /// The responder has too many requests. It did not receive this one.
+        /// The request was not passed to the responder, because the responder already has too many requests.
         case busy = 1
-        /// The connection received the request, and then closed or stopped being a responder.
+        /// The responder received the request. Before it answered, it disconnected or gave up its role as a responder.
         case gone = 2
         /// The requester's and the responder's event loops disagree about the topic's permissions, because one of them
         /// is out of date. The responder did not receive the request.

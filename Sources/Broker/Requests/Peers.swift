@@ -9,8 +9,8 @@ package struct Peers {
     private(set) var unreachable = UnreachableNodes()
     /// Nodes that cannot write records to disk.
     private(set) var unwritable: [NodeID] = []
-    /// Says whether the records from each node's earlier runs are fully replicated. A run ends when the node's process
-    /// exits.
+    /// For each node, which of its past runs are fully replicated. A run lasts from the start of the node's process
+    /// until it exits.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]

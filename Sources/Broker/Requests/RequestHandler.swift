@@ -37,8 +37,8 @@ final class RequestHandler {
     > {
         let principal = context.sessions[sessionIndex].principal
         guard let topic = context.find(name, &turn) else {
-            // If `$query/translate` does not exist, tell the user so, whatever the user's rights. SQLatte clients need
-            // this error: it tells them that there is no service to translate natural language into SQL.
+            // SQLatte clients send requests to `$query/translate` to translate natural language into SQL. They need to
+            // know if that service is missing. So report this topic as unknown even to a user who has no rights on it.
             return .failure(
                 name == .translations ? .topicUnknown(name) : authorizer.refusalOfMissing(name, .write, for: principal))
         }
@@ -70,7 +70,8 @@ final class RequestHandler {
         requests.revoke(id.number, refusal, &context.sessions, &turn)
     }
 
-    /// Returns the reason why a connection cannot answer a topic's requests; nil if it can.
+    /// Checks whether a connection may register to answer a topic's requests. Returns a refusal if it may not, and nil
+    /// otherwise.
     func respondRefusal(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let name = filter.exact else {
             return .invalidMessage("\"respond\" needs a topic name: \"\(filter)\" is a wildcard")

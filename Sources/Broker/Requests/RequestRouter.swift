@@ -16,8 +16,8 @@ package struct RequestRouter {
     /// How many replies may wait for a congested connection. Limiting only their payload bytes is not enough: even a
     /// reply with a one-byte payload takes up hundreds of bytes.
     private static let unreadReplyLimit = 10_000
-    /// How long to wait before retrying a request when the requester's and the responder's event loops disagree about
-    /// the topic's permissions. The delay doubles with each retry.
+    /// The first and the longest delay before a request is retried. The delay doubles with each retry. A request is
+    /// retried when two event loops, the requester's and the responder's, see different permissions for the topic.
     private static let pauses: (first: Duration, longest: Duration) = (.milliseconds(10), .seconds(1))
 
     private let settings: ShardSettings
@@ -77,9 +77,9 @@ package struct RequestRouter {
         return quota.admits(bytes: command.payload.count, from: user) ? nil : .requestFailed(.nodeBusy)
     }
 
-    /// Starts a request.
+    /// Starts to route a client's request to a responder.
     ///
-    /// - Parameter permissions: the permissions that allow the requester to send the request.
+    /// - Parameter permissions: the topic's permissions at the time when the client was authorized.
     package mutating func ask(
         _ command: Command.Ask, permissions: TopicPermissions, _ reference: RequestReference,
         _ sessionIndex: SessionIndex,
@@ -130,8 +130,8 @@ package struct RequestRouter {
         }
         responders[existing: request.topic].edit(address.session) { $0.requests.insert(number) }
         requests[existing: number].responder = address
-        // Nodes older than wire version 11 cannot compare permissions. If a responder has no topic generation, it is on
-        // such a node.
+        // Send the permissions only if the responder's node can compare them, which needs wire version 11. Responders
+        // on older nodes are easy to recognize: they have no topic generation.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
@@ -141,8 +141,8 @@ package struct RequestRouter {
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Pauses a request because the requester and a responder disagree about the topic's permissions. The pause gives
-    /// their event loops time to learn of the latest change.
+    /// Pauses a request because the event loops of the requester and the responder know different versions of the
+    /// topic's permissions. During the pause, the loop that is behind can catch up.
     private mutating func pause(_ number: UInt64, _ turn: inout Turn) {
         guard let request = requests[number] else { return }
         let duration = request.lastPause.map { min($0 * 2, Self.pauses.longest) } ?? Self.pauses.first
@@ -479,8 +479,8 @@ package struct RequestRouter {
             return [.reply(id, payload: command.payload, isLast: command.isLast, from: session)]
         }
         let failed = PeerMessage.failed(id, failure, from: session)
-        // If the requester is on another node, also send `unanswered`, because older versions of Roost do not
-        // understand `failed`. Newer versions end the request on `failed` and ignore the second message.
+        // A requester on another node may run an older version of Roost, which does not understand `failed`. So send
+        // `unanswered` as well. A newer version ends the request on `failed`, and ignores `unanswered`.
         return id.origin.node == location.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 
@@ -548,7 +548,7 @@ private struct PendingRequest {
     var tried: Set<String> = []
     /// Whether any responder declined because it was busy.
     var hasMetBusy = false
-    /// Whether a responder's event loop declined the request because it disagrees with this loop about the topic's
+    /// Whether any responder declined because its event loop and this loop have different versions of the topic's
     /// permissions.
     var hasMetOtherPermissions = false
     /// When the current pause ends; nil if the request is not pausing.

@@ -12,18 +12,19 @@ final class RetainedHandler {
         self.reads = reads
     }
 
-    /// If the message has the ``RetainedMessage/marker`` header, stores a copy as the topic's retained message. Returns
-    /// the error if that fails. A message in a table is never retained, because each row has its own permissions.
+    /// Stores a copy of the message as its topic's retained message, if the message has the header
+    /// ``RetainedMessage/marker``. Returns the error if the copy cannot be stored. Table rows are never retained,
+    /// because each row has its own permissions.
     ///
-    /// Call this before the message gets its sequence number. The retained copy then precedes the message in the log,
-    /// so the copy exists by the time the message is acknowledged or delivered.
+    /// Call this before the message gets its sequence number, so that the copy comes first in the log. The copy then
+    /// already exists when the message is acknowledged or delivered.
     func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = context.topics[draft.topic]?.definition.generation else { return nil }
         return context.ledger.retain(draft, generation: generation)
     }
 
-    /// Deletes the retained message of a deleted topic. If this fails, no harm is done: readers ignore the old message,
-    /// even if a new topic with the same name is created.
+    /// Deletes the retained message of a deleted topic. A failure is harmless: the leftover message is never delivered,
+    /// not even to subscribers of a new topic with the same name.
     func deleteRetained(of name: TopicName) {
         if context.topics.index(of: .retained) != nil {
             _ = context.ledger.publish([RetainedMessage.deletion(of: name)])
@@ -57,7 +58,8 @@ final class RetainedHandler {
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Reads the next row of a lookup, or replies if none is left.
+    /// Continues a search for retained messages by reading the row of the next topic. If no topic is left, sends the
+    /// results to the client.
     func continueLookup(_ lookup: RetainedLookup, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         var lookup = lookup
         let connection = context.sessions[sessionIndex].connection
@@ -95,15 +97,15 @@ final class RetainedHandler {
             let isFull =
                 bytes >= context.settings.reads.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
             if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
-            // Finish this lookup before starting another. An unfinished lookup holds its messages in memory, so only a
-            // few should be in progress at a time.
+            // Put the lookup at the front of the queue, so that it finishes before new lookups start. This saves
+            // memory, because every unfinished lookup holds the messages that it has found.
             context.sessions[sessionIndex].reads.requeue(.retained(lookup))
         }
         reads.startReads(sessionIndex, &turn)
     }
 
-    /// Whether a retained message may still be sent to the subscriber. A newer message may have replaced it while the
-    /// node was looking it up. The subscriber then receives the newer message live, and must not get the old one
+    /// Whether a retained message may still be sent to the subscriber. A newer message may have replaced the retained
+    /// one during the lookup. The subscriber then receives the newer message live, and must not get the old one
     /// afterwards.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = context.topics.index(of: retained.message.topic) else { return false }

@@ -43,8 +43,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the row that stores a message in the table `$retained`. The row keeps the message's headers, except
-    /// ``marker``. In its place, the row gets a header that holds the payload. So the number of headers does not grow.
+    /// Builds the row that stores a message in the table `$retained`. The row keeps the message's headers, but replaces
+    /// the header ``marker`` with a header that holds the payload. So the row has no more headers than the message.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)
@@ -76,7 +76,7 @@ package struct RetainedMessage: Sendable {
 /// Some of the retained messages that match a filter, in the order of their topics' names.
 package struct RetainedPage: Sendable {
     package var messages: [RetainedMessage] = []
-    /// The name after which the next page starts; nil if this is the last page.
+    /// The next page starts after this topic name. Nil if there are no more pages.
     package var next: TopicName?
 }
 

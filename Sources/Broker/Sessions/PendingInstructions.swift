@@ -7,7 +7,8 @@ import Model
 struct PendingInstructions {
     /// The requests that wait for their replies, oldest first.
     private var waiting = Deque<(connection: ConnectionID, reference: RequestReference)>()
-    /// How many requests at the front of `waiting` must fail, because their ``UserInstruction`` may have been lost.
+    /// How many of the oldest requests in `waiting` must be answered with an error. Their instructions may not have
+    /// reached every node.
     private var doubtfulCount = 0
 
     /// Defers the reply to a request. Call this right after sending the request's ``UserInstruction``.
@@ -16,8 +17,8 @@ struct PendingInstructions {
         turn.emit(.confirmSending)
     }
 
-    /// Called when an instruction could not be queued for another node. The instruction could belong to any of the
-    /// waiting requests, so all of them will fail.
+    /// Called when an instruction could not be queued for another node. It is unknown which request sent that
+    /// instruction, so all requests that are waiting now will fail.
     mutating func noteLoss() { doubtfulCount = waiting.count }
 
     /// Answers the oldest request.

@@ -26,8 +26,8 @@ extension ConsumerSubscription.ID {
 }
 
 extension Cursor {
-    /// An estimate of how many bytes the cursor's first 128 entries use. Further entries count towards a separate
-    /// limit, ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+    /// The estimated memory of the cursor, in bytes. At most 128 entries are counted here. The remaining entries have
+    /// their own limit, ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingBytes: Int { (entryCount - excessEntryCount) * 32 }
 }
 
@@ -40,8 +40,8 @@ extension TopicRead {
 }
 
 extension SubscribeTask {
-    /// An estimate of the task's memory. The estimate stays the same while the task exists. It leaves out the message
-    /// selector and the cursors of a wildcard subscription, because they have their own limits.
+    /// The estimated memory of the task, in bytes. The value never changes. It does not include the message selector.
+    /// For a wildcard subscription, it does not include the cursors either. Both have their own limits.
     var pendingBytes: Int {
         var bytes = filter.pendingBytes + reference.pendingBytes
         bytes += channel.identity?.state.count ?? 0

@@ -9,7 +9,7 @@ import Model
 /// Holds that are less than ``calm`` apart count as one period of overload, called an *excess*. The client gets one
 /// error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// How long a connection must go without being throttled before its period of overload counts as over.
+    /// A connection no longer counts as overloaded once it has stayed within its rate limit for this long.
     static let calm: Duration = .milliseconds(250)
     /// The minimum length of a pause in reading. Without it, a fast client would need a new timer for every request.
     static let shortestHold: Duration = .milliseconds(10)

@@ -19,8 +19,8 @@ package struct Session {
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
-    /// The message filters (selectors) of the session's subscriptions. The size limit for selectors applies to the
-    /// whole connection. The connection's main session tracks the total size.
+    /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
+    /// limit for selectors, so the main session keeps track of their total size.
     var selectors = SelectorStore()
     /// For an additional session, the id of the connection that it belongs to; nil for the connection's main session.
     let root: ConnectionID?
@@ -36,9 +36,11 @@ package struct Session {
     /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
     /// answered. It is reset when `count` reaches 0.
     private var consumerRequests = (count: 0, bytes: 0)
-    /// How many start positions this session holds. During its setup, a wildcard subscription holds one start position
-    /// for each matching topic. A position counts twice while it waits to be read from the log. For the limit, see
-    /// ``ShardSettings/ConnectionSettings/pendingStarts``.
+    /// How many start positions this session holds. A start position says where in a topic a subscription begins. While
+    /// a wildcard subscription is being set up, it holds one for each matching topic. Each queued lookup of a position
+    /// in the log also adds 1.
+    ///
+    /// The limit is ``ShardSettings/ConnectionSettings/pendingStarts``.
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
@@ -117,16 +119,16 @@ package struct Session {
         /// Whether the subscription stays open even if its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// The cursors that the client sent with a wildcard subscription and that cannot be used yet. A cursor stays
-        /// here while its topic is unknown to this event loop, or while the session may not read the topic.
+        /// Cursors that the client sent with a wildcard subscription, but that cannot be used yet. Each cursor waits
+        /// until this event loop knows its topic and the session is allowed to read that topic.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// How many entries of this subscription's `since` cursors count towards the limit
-        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``. The first 128 entries of each cursor do not
-        /// count.
+        /// The number of excess entries in this subscription's `since` cursors. Each cursor has 128 free entries, and
+        /// the rest are excess. Excess entries count towards the limit
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
         var excessEntryCount = 0
 
-        /// The number of cursor entries that this subscription adds to the session's total. The total is limited by
-        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+        /// The number of entries (one per partition) in the client's cursors that count towards the session's limit,
+        /// for this subscription. The limit is ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
         var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 
@@ -134,7 +136,7 @@ package struct Session {
     enum ReadJob {
         case resolve(SubscribeTask.ID, TopicName, generation: UInt32, ReadStart)
         case follow(TopicIndex)
-        /// A client's request to read messages or a table row.
+        /// Answers a client that has asked for messages or for a table row.
         indirect case answer(RequestReference, ReadPurpose, TopicRead)
         /// A client's request to list topics.
         indirect case list(TopicListing)
@@ -164,7 +166,7 @@ package struct Participant {
 struct TopicListing {
     let list: Command.ListTopics
     let reference: RequestReference
-    /// The last name that was checked; nil if there is none.
+    /// The last topic name that the listing has looked at so far; nil before the first name.
     var last: TopicName?
     var found: [TopicDefinition] = []
 }

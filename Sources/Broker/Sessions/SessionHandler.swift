@@ -39,7 +39,7 @@ final class SessionHandler {
         turn.emit(.notify(connection, .opened(session: name, known, authenticateWithin: limit)))
     }
 
-    /// Opens an additional session on a connection, called a branch.
+    /// Opens a *branch*: an additional session that shares `connection`.
     func open(_ branch: ConnectionID, branching connection: ConnectionID) {
         guard let parent = context.sessions.index(of: connection).map({ context.sessions[$0] }) else {
             preconditionFailure("a branch is opened while its connection is")
@@ -108,8 +108,8 @@ final class SessionHandler {
             return turn.cancel(.token(connection))
         }
         let warning = expiry - context.settings.expiryWarning
-        // If the client has just renewed a short-lived token, the next warning may already be due. Delay that warning.
-        // Otherwise a client that renews its token after each warning would renew in a tight loop.
+        // Leave a pause between two expiry warnings. If tokens are short-lived, the next warning can be due as soon as
+        // the client has renewed its token. Without the pause, the client would renew its token over and over.
         let pause: Duration = wasWarned ? min(context.settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }

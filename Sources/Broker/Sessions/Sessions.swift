@@ -59,7 +59,8 @@ package struct Sessions {
         return insert(session)
     }
 
-    /// Adds a session that has no rate limit of its own.
+    /// Adds a session without setting up a rate limit. Call it directly for a branch (an additional session on a
+    /// connection).
     @discardableResult
     package mutating func insert(_ session: Session) -> SessionIndex {
         let sessionIndex = Int(session.connection.index)

@@ -7,7 +7,7 @@ package struct UserInstruction: Sendable {
     package let user: String
     /// The name of a client protocol. Only connections that use this protocol get the instruction.
     package let dialect: String
-    /// What to do, in a format that the protocol defines.
+    /// The encoded instruction. Its format depends on the client protocol (``dialect``).
     package let payload: [UInt8]
     /// Whether the sender has passed the instruction to every event loop of this node. Not sent to other nodes.
     var isSentToEachLoop = false

@@ -29,8 +29,8 @@ enum Deadline: Hashable {
     /// A node has been unreachable for too long. The requests that were routed to it now fail.
     case cutOff(NodeID)
     case groups
-    /// A client is waiting to join a queue group. It is time to check again whether this event loop has processed the
-    /// group's record.
+    /// A client cannot join a queue group until this event loop has read the log record that stores the group. It is
+    /// time to check again whether the loop has got that far.
     indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
     /// It is time to check whether delayed messages (``HeldDeliveries``) can now be sent to group members.
     case heldDeliveries
@@ -42,7 +42,8 @@ enum Deadline: Hashable {
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations
-    /// It is time to renew each ``TraceOrder``, and to report traced messages that have not reached a node in time.
+    /// It is time to renew the requests for trace events (``TraceOrder``). It is also time to report traced messages
+    /// that are late in reaching a node.
     case traces
     /// A request for trace events (``TraceOrder``) expires because it was not renewed.
     case traceOrders

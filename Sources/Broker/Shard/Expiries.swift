@@ -2,8 +2,8 @@ import Model
 
 /// Timeouts that are usually cancelled before they expire, such as those of requests.
 ///
-/// Times are rounded up to ``grain``, so that thousands of timeouts share a few deadlines. Cancelled timeouts are
-/// removed at once.
+/// Each expiry time is rounded up to a multiple of ``grain``, so that thousands of timeouts need only a few timers. A
+/// cancelled timeout is removed at once.
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
@@ -51,8 +51,8 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The sort key for items that expire at the same time. Only the `request` and `requestPause` items of one request
-    /// have the same key. That does no harm, because `requestPause` always expires earlier.
+    /// The sort key for items that expire at the same time. Such items always have different keys. A `request` shares
+    /// its key with its `requestPause`, but the pause always expires earlier.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

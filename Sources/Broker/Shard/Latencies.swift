@@ -47,13 +47,14 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum number of entries in `pending`. When the list is full, a new measurement gets no entry of its own.
-    /// It shares the latest entry of the same kind, including that entry's start time.
+    /// The maximum number of entries in `pending`. When the list is full, a new measurement is added to the newest
+    /// entry of the same kind. The measurement then uses that entry's start time instead of its own.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {
         let latency: Latency
-        /// The start time, in nanoseconds. Deliveries use the wall clock, and acknowledgements use the monotonic clock.
+        /// When the measurement began, in nanoseconds. This is wall-clock time for a delivery, and monotonic time for
+        /// an acknowledgement.
         let startTime: Int64
         var count: UInt64
     }
@@ -97,7 +98,8 @@ package struct Latencies: Equatable, Sendable {
         }
     }
 
-    /// Completes all pending measurements. Call it once everything has been written to the sockets.
+    /// Ends all running latency measurements and adds them to the histograms. Call it after the event loop has written
+    /// its output to the sockets.
     package mutating func sent(at now: Now) {
         let wall = now.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)
         for each in pending {

@@ -2,20 +2,21 @@ import Model
 
 /// The kinds of work that a shard does at a limited rate. Each kind has its own ``PacedQueue``.
 package enum PacedWork {
-    /// Announcing the subscriber counts of ordinary topics.
+    /// Announcing the subscriber counts of all topics except system topics.
     case ordinaryCounts
     /// Announcing the subscriber counts of system topics. These announcements have their own queue, so that anonymous
     /// clients cannot delay them by subscribing to many ordinary topics.
     case systemCounts
     /// Announcing that topic members have left.
     case departures
-    /// Telling the other nodes which topics this loop no longer needs, so that they stop forwarding them.
+    /// Announcing that this event loop no longer needs certain topics. The other nodes then stop forwarding those
+    /// topics.
     case unusedInterests
     /// Telling clients that the subscriber count of a topic has changed.
     case countNotices
 
-    /// The maximum number of announcements of one kind that a node sends per second. Announcements share a thread with
-    /// replication, and have the higher priority. So too many announcements would delay replication.
+    /// The maximum number of announcements of one kind that a node sends per second. Too many announcements would delay
+    /// replication, because one thread handles both and sends announcements first.
     private static let announcementsPerSecond = 20_000
     /// The maximum number of notices about subscriber counts that one event loop sends per second, to all its clients
     /// together.
@@ -62,8 +63,10 @@ package struct PacedQueue<Element: Hashable> {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
     }
 
-    /// Charges additional units to the rate limit, which delays later elements. An element normally costs one unit. For
-    /// example, sending a subscriber count to three clients costs three units, so the caller passes 2.
+    /// Counts extra work towards the rate limit, so that later elements have to wait longer.
+    ///
+    /// Each element has already been charged one unit. If an element turns out to cost three units, for example because
+    /// it was sent to three clients, pass 2.
     mutating func charge(extra units: Int, at now: MonotonicTime) {
         for _ in 0..<units { _ = bucket.charge(at: now) }
     }

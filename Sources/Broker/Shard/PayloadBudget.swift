@@ -5,12 +5,13 @@ import Synchronization
 ///
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class PayloadBudget: Sendable {
-    /// Payloads up to this size are always admitted, so that a flood of large messages does not stop small ones.
-    /// ``WaitingInputs`` limits their number.
+    /// Payloads of at most this many bytes are always admitted, so that a flood of large messages does not block small
+    /// ones. The number of small messages is limited elsewhere, by ``WaitingInputs``.
     private static let freeBytes = 1_024
 
     package enum Outcome: Sendable {
-        /// The loop must handle the message, and then call ``PayloadBudget/release(_:)`` with `reserved`.
+        /// The message fits the budget, and takes `reserved` bytes of it. After handling the message, the event loop
+        /// must pass `reserved` to ``PayloadBudget/release(_:)``.
         case admitted(PeerMessage, reserved: Int)
         /// The message was dropped. The loop must send `answer`, so that the sender can try again.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)

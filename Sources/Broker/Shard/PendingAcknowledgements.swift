@@ -22,7 +22,7 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription to a queue group. The subscription cannot start until the group's record is durable.
+        /// A subscription to a queue group. It can start only after the record that describes the group is durable.
         case announcement(InterestID)
         /// A consumer that is waiting for its record to become durable.
         case consumerRecord(ConsumerAddress)
@@ -42,9 +42,10 @@ package struct PendingAcknowledgements {
     /// Whether any reply is waiting for a majority of the replicas to sync.
     package var awaitsReplicas: Bool { !replicated.isEmpty }
 
-    /// Holds back a reply until the write at `sequence` is stored or replicated, whichever `level` asks for.
+    /// Queues a reply until the write at `sequence` has reached `level` (stored or replicated).
     ///
-    /// - Returns: nil if the reply must wait. Otherwise, returns the reply, and the caller must send it now.
+    /// - Returns: nil if the reply was queued. If the write has already reached `level`, returns the reply for the
+    ///   caller to send now.
     package mutating func append(
         _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
@@ -85,12 +86,12 @@ package struct PendingAcknowledgements {
         turn.schedule(.acknowledgements, at: earliest)
     }
 
-    /// The replies that wait for one level of durability, such as `stored` or `replicated`. `through` is the local
-    /// sequence number up to which records have reached that level.
+    /// The replies that wait for their records to reach one level of durability, such as `stored` or `replicated`. All
+    /// records up to the local sequence number `through` have already reached that level.
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()
-        /// A lower bound on the deadlines of all entries.
+        /// The earliest time at which an entry can expire. The first actual deadline may be later.
         private(set) var earliest = MonotonicTime.distantFuture
 
         init(through: UInt64) { self.through = through }

@@ -11,10 +11,10 @@ extension Shard {
     ///
     /// - Parameters:
     ///   - mayStopEarly: whether to stop at the first request that must wait. A request must wait if it depends on
-    ///     undelivered records (``Prerequisite``). It must also wait if it may change a topic while too many topic
-    ///     changes are pending.
-    ///   - arrival: the node's newest local sequence number just after the requests arrived. When you retry requests,
-    ///     pass this number so that they do not wait for newer records.
+    ///     undelivered records (``Prerequisite``). A request that could change a topic must also wait while too many
+    ///     topic changes are pending.
+    ///   - arrival: the local sequence number of the node's newest record when the requests arrived. The requests do
+    ///     not wait for later records. When you retry the requests, pass the same number again.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
     @discardableResult package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
@@ -123,7 +123,8 @@ extension Shard {
         deliverer.deliverAll(through: batch, &turn)
     }
 
-    /// Delivers the next few waiting records, in sequence order. See ``DeliveryBacklog``.
+    /// Delivers the next few records, in sequence order. Records arrive in the event loop's mailbox, and then wait in
+    /// the ``DeliveryBacklog`` until they are delivered.
     ///
     /// - Parameter count: the maximum number of records to move from the mailbox to the backlog at once.
     /// - Returns: whether there were any records.
@@ -177,8 +178,8 @@ extension Shard {
         }
     }
 
-    /// Called when a message to another event loop could not be delivered. Lets the operation that was waiting for the
-    /// message retry or end.
+    /// Called when a message could not be delivered to another event loop. The operation that depends on the message
+    /// then either tries again or ends.
     package func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -192,8 +193,9 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        // Report a lost ``UserInstruction`` only if all nodes support instructions. An instruction for an older node is
-        // always lost. That is harmless, because instructions do not apply to that node's clients.
+        // Older nodes do not support ``UserInstruction``, so an instruction sent to one is always lost. That is
+        // harmless, because instructions do not apply to their clients. So report a loss only if all nodes support
+        // instructions.
         case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
         case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break

@@ -18,10 +18,10 @@ extension Shard {
             connection, session: name, principal: principal, rate: rate, speaking: dialect, from: address, &turn)
     }
 
-    /// Opens an additional session on a connection, called a branch. It has the connection's principal, but its own
-    /// cursors in the topics.
+    /// Opens a *branch*: an additional session on an existing connection. The branch has the same principal as the
+    /// connection's main session, but its own cursors in the topics.
     ///
-    /// A branch has no rate limit or token expiry of its own. Both are enforced on the connection's main session.
+    /// The rate limit and the token's expiry are enforced only on the main session.
     package func open(_ branch: ConnectionID, branching connection: ConnectionID) {
         sessionHandler.open(branch, branching: connection)
     }
@@ -210,8 +210,8 @@ extension Shard {
     /// Prepares for a clean shutdown. Groups that use acknowledgements stop delivering messages and save their
     /// progress.
     ///
-    /// - Returns: true if no message is in flight. If false, call this again later to save the acknowledgements that
-    ///   arrive in the meantime.
+    /// - Returns: true if no message is in flight. If false, more acknowledgements may arrive, so call this method
+    ///   again later to save them.
     package func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -220,8 +220,9 @@ extension Shard {
 
     /// Discards the last will of a connection's consumer, so that the will is never published.
     ///
-    /// Call this as soon as the client asks to close the consumer without publishing the will. That request may be
-    /// postponed. Meanwhile, another connection could take over the consumer, and a takeover publishes the will.
+    /// Call this as soon as the client asks to close the consumer without publishing the will. Do not wait until the
+    /// node runs the client's request. Another connection could take over the consumer before then, and a takeover
+    /// publishes the will.
     package func discardWill(of connection: ConnectionID) { consumers[connection]?.isWillDiscarded = true }
 
     /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.

@@ -92,8 +92,8 @@ extension Shard {
     /// Whether ``sent(at:)`` must be called to complete latency measurements.
     package var isMeasuring: Bool { context.counters.latencies.isPending }
 
-    /// The memory that the consumer groups on this loop use, in bytes. Groups with an admin as a member are not
-    /// counted.
+    /// The memory that the consumer groups on this event loop use, in bytes. A group is not counted if one of its
+    /// members is an admin.
     package var consumerGroupBytes: (positions: Int, messages: Int) {
         let total = consumers.groupMemory.total
         return (total.positions, total.messages)

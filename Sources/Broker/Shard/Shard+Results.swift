@@ -8,8 +8,8 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        // The page may contain records that this event loop has not yet delivered to its live subscribers. Deliver
-        // those first. A reader that has caught up can then switch to live delivery at once.
+        // The read may have returned records that the live subscribers have not received yet. Deliver those records to
+        // the live subscribers first. Then a client that has finished catching up can switch to live delivery at once.
         if case .success(let page) = result, page.reached > context.topics.deliveredThrough {
             context.deliverPending(&turn)
         }
@@ -108,8 +108,8 @@ extension Shard {
         sessionHandler.verified(connection, reference, result, &turn)
     }
 
-    /// Handles the result of an `.interest` effect: the other nodes have confirmed that they forward the requested
-    /// topics.
+    /// Called when the other nodes have confirmed that they will forward the messages of some topics to this node. The
+    /// shard asked for these topics with an `.interest` effect.
     package func interestConfirmed(_ id: InterestID, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

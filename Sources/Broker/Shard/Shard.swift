@@ -40,15 +40,17 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// The shard's pending deadlines and reads. While an input is being processed, the ``Turn`` holds them and this
     /// property is empty.
     private var agenda: Agenda
-    /// The most recent time passed in with an input.
+    /// The current time, as given by the caller with the most recent input.
     private var time = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
 
+    /// Creates a shard.
+    ///
     /// - Parameters:
     ///   - location: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
-    ///   - heads: the last offsets of each topic. Only records up to `deliveredThrough` count.
-    ///   - deliveredThrough: a local sequence number. The shard delivers only later records. All records up to this
-    ///     number are on disk.
+    ///   - heads: the last offsets that each topic had when the log ended at `deliveredThrough`.
+    ///   - deliveredThrough: a local sequence number. All records up to this number are on disk, and the shard delivers
+    ///     only later ones.
     ///   - receiversPerStep: limits how much is delivered at a time (see ``DeliveryBacklog``); unlimited by default. If
     ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
     ///   - fence: lets other threads hold back new records.
@@ -166,8 +168,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// the client disconnects.
     package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
 
-    /// Returns the local sequence number of the last record that the shard must deliver before it handles the result of
-    /// a read. Call this method when the result arrives.
+    /// Call this when the result of a read arrives. Returns a local sequence number. The shard must deliver all records
+    /// up to that number before it handles the result.
     package func lastRecordNeeded(for id: ReadID, _ result: Result<TopicPage, Refusal>) -> UInt64 {
         result.lastRecordNeeded(for: agenda.purpose(of: id), from: context.ledger)
     }

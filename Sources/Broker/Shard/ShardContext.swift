@@ -1,7 +1,7 @@
 import Model
 
-/// Delivers the records that are waiting in the event loop's mailbox. This protocol lets lower layers of the shard
-/// trigger delivery without a circular dependency.
+/// Delivers the records that are waiting in the event loop's mailbox. Lower layers of the shard call this protocol so
+/// that they need not depend on the higher layer that does the delivery.
 protocol RecordDeliverer: AnyObject {
     /// Delivers waiting records, up to the work limit of one delivery step.
     func deliverPending(_ turn: inout Turn)
@@ -22,8 +22,8 @@ protocol AnnouncementCounter: AnyObject {
 package final class ShardContext {
     let settings: ShardSettings
     let location: ShardLocation
-    /// Orders the messages that this loop's clients publish, and assigns their offsets. It also holds the loop's
-    /// mailbox, which is the queue of records to deliver.
+    /// The ledger puts the messages from this loop's clients in order, and gives them their offsets. The ledger also
+    /// holds the loop's mailbox, which is the queue of records to deliver.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
     private(set) var peers = Peers()
@@ -69,13 +69,14 @@ package final class ShardContext {
         return topics.index(of: name)
     }
 
-    /// Delivers the records in the event loop's mailbox, if one of them changes a topic.
+    /// Applies the topic changes that are waiting in the event loop's mailbox. If there is such a change, the other
+    /// records in the mailbox are delivered too.
     ///
     /// Call this before checking permissions. Otherwise, a busy loop could still allow access to a topic after another
     /// loop has told a client that the topic is private.
     ///
-    /// If the ``DeliveryBacklog`` is long, some changes may still be pending after this call. That is safe, because the
-    /// loop never processes an input before the changes that arrived ahead of it (``Prerequisite``, ``WaitingInputs``).
+    /// If the ``DeliveryBacklog`` is long, this call may not get through all the changes. That is safe: a client's
+    /// input waits until all changes that arrived before it have been applied (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
 
     /// Whether this loop has yet to apply a change that affects the permissions of a topic.
@@ -95,7 +96,8 @@ package final class ShardContext {
                 + "the limit is \(settings.connections.pendingCursorEntries): unsubscribe from something first")
     }
 
-    /// The session that holds a consumer; nil for a group's dispatcher.
+    /// The session of the client that has opened a consumer. Returns nil for a dispatcher, which is an internal
+    /// consumer that has no client.
     func session(of consumer: Consumer) -> SessionIndex? {
         consumer.client.flatMap { sessions.index(of: $0.connection) }
     }
@@ -107,11 +109,10 @@ package final class ShardContext {
             ?? ledger.deletedGeneration(of: name)
     }
 
-    /// A cursor can mark a partition as completely read. Returns whether this event loop has delivered all messages of
-    /// every such partition in `cursor`.
+    /// Whether this event loop has delivered all messages of the partitions that `cursor` marks as completely read.
     ///
-    /// A node that is new or was offline may still be receiving these messages. The client has already seen them, so
-    /// the node must not send them again.
+    /// The client has already seen these messages, and must not get them again. But they may still be arriving at this
+    /// node, if the node is new or was offline.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }
@@ -164,11 +165,11 @@ package final class ShardContext {
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
     func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
 
-    /// Returns the number of presence entries on this event loop. Each topic member, responder and group member has one
-    /// entry. The caller compares the result with the loop's limit before `user` adds an entry.
+    /// Returns the number to compare with this event loop's limit on presence entries, before `user` adds an entry.
+    /// Each topic member, responder and group member has one entry.
     ///
-    /// If `user` has only a few entries, an allowance is subtracted from the result. This lets the user add entries
-    /// even after other users have used up the limit.
+    /// Normally, the result is the number of entries on the loop. For a user who has only a few entries, the result is
+    /// lower. Such a user can then add entries even after other users have used up the limit.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
         return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))

@@ -22,8 +22,8 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended because its cursors needed too much memory. This happens when no
-        /// user in the group has enough memory quota left.
+        /// How often a consumer group was suspended because its cursors needed too much memory. A group is suspended
+        /// only when all of its users have used up their memory quotas.
         case groupSuspensions
     }
 

@@ -64,14 +64,15 @@ package enum ShardEffect: Sendable {
     /// Announces presence changes of this loop's clients: joins, departures, state changes, and the start or end of
     /// typing. `presenceChanged` is then called on every loop of every node, including this loop.
     case announce([PresenceChange])
-    /// Asks to be told when every reachable node has processed all earlier announcements. At that point, call
-    /// `interestConfirmed` on the shard.
+    /// Wait until every reachable node has processed all earlier announcements. Then call `interestConfirmed` on the
+    /// shard.
     case confirmAnnouncements(InterestID)
-    /// Sends a message to an event loop of any node, including this one. The message is passed to the method `route` of
-    /// the receiving shard. If it cannot be delivered, it is passed to the method `lost` of the sending shard.
+    /// Sends a message to an event loop of any node, including this node. The receiving shard gets the message in its
+    /// `route` method. If delivery fails, the sending shard gets the message back in its `lost` method.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Asks the caller to call the shard's method `sendingConfirmed` once all earlier peer messages are handled. A
-    /// message is handled when it has been queued for its node or passed to the method `lost`.
+    /// Call the shard's method `sendingConfirmed` once all earlier ``peerMessage(_:to:loop:)`` effects are done. Such
+    /// an effect is done when its message has been queued for the destination node, or returned to the shard's method
+    /// `lost`.
     case confirmSending
     /// Lists the members who are present in a topic. If there are more than `limit` members, the result says only how
     /// many there are. Pass the result to the shard's method `presenceListed`.
@@ -82,10 +83,10 @@ package enum ShardEffect: Sendable {
     case release(ConnectionID)
     /// Writes an entry to `$audit` about an action that the connection's user performed or was denied.
     indirect case record(AuditedAction, by: String, ConnectionID)
-    /// Sends a numbered ping, behind the output that is already queued. When the pong arrives, call `pingAnswered`. SSE
+    /// Sends a numbered ping after the output that is already queued. When the pong arrives, call `pingAnswered`. SSE
     /// (server-sent events) connections do not support pings.
     case ping(ConnectionID, UInt64)
-    /// Measures how much output is queued for the client. Pass the result to the shard's method `outputMeasured`.
+    /// Measure how much output is queued for the client, and pass the result to the shard's method `outputMeasured`.
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)
@@ -100,8 +101,8 @@ package struct ReadID: Hashable, Sendable {
     }
 }
 
-/// Identifies a confirmation that a shard is waiting for. For example, the other nodes confirm that they have started
-/// to forward a topic's messages.
+/// Identifies a confirmation that a shard expects from the other nodes. For example, a shard asks them to forward a
+/// topic's messages, and waits until they confirm that forwarding has started.
 package struct InterestID: Hashable, Sendable {
     package let rawValue: UInt64
 

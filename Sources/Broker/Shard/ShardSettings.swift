@@ -11,8 +11,8 @@ package struct ShardSettings: Sendable {
     /// How long a new subscription to a memory topic waits for the other nodes; default 2 s. Each node must confirm
     /// that it now forwards the topic's messages.
     package let interestLimit: Duration = .seconds(2)
-    /// The maximum delay of a cursor notice, which tells a client that messages were skipped; default 8 s. The protocol
-    /// promises at most 10 s.
+    /// The longest time that the node waits before it tells a client about skipped messages with a cursor notice;
+    /// default 8 s. The protocol promises this notice within 10 s.
     package let cursorNoticeDelay: Duration = .seconds(8)
     /// How far in advance a client is warned that its token will expire; default 30 s.
     package let expiryWarning: Duration = .seconds(30)
@@ -52,11 +52,12 @@ package struct ShardSettings: Sendable {
         /// The approximate limit on the total size of a connection's subscription filters, in bytes; default 4 MiB. It
         /// bounds the work of checking each message against the filters.
         package var selectorBytes = 4_194_304
-        /// The maximum number of entries in all `since` cursors of one connection; default 100,000. A cursor has one
-        /// entry for each partition of a topic.
+        /// The maximum total number of entries in the `since` cursors of one connection; default 100,000. A cursor has
+        /// one entry for each partition of a topic.
         ///
-        /// Normally the first 128 entries of each cursor are not counted. But if a wildcard subscription has a cursor
-        /// for a topic that this node does not know yet, all entries of that cursor are counted.
+        /// The first 128 entries of each cursor do not count towards this limit. There is one exception: a wildcard
+        /// subscription can include a cursor for a topic that this node does not know yet. Every entry of such a cursor
+        /// counts.
         package var pendingCursorEntries = 100_000
         /// The maximum number of pending requests per connection; default 10,000.
         package var pendingRequests = 10_000
@@ -86,8 +87,9 @@ package struct ShardSettings: Sendable {
         /// The maximum total payload size of one topic's recent messages (see ``recentMessages``), in bytes; default
         /// 256 KiB.
         package var recentBytes = 262_144
-        /// The maximum size of the messages that one event loop keeps for catching up, for all topics together, in
-        /// bytes; default 32 MiB. At the limit, the loop drops them all, and subscribers read them from the log.
+        /// The maximum total size of the recent messages of all topics on one event loop, in bytes; default 32 MiB. At
+        /// the limit, the loop drops all its recent messages. Subscribers that are catching up then read from the log
+        /// instead.
         package var totalRecentBytes = 32 << 20
         /// The maximum number of messages in a reply to a history request; default 1,000.
         package let historyMessages = 1_000
@@ -108,10 +110,11 @@ package struct ShardSettings: Sendable {
 
     /// The limits on the number of topics, and on work that covers many topics.
     package struct TopicLimits: Sendable {
-        /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
-        /// - The limit is 25% higher for an owner with few topics (less than 5% of the limit).
-        /// - It is also 25% higher for topics that an admin creates implicitly, for example by publishing.
-        /// - When an admin creates a topic explicitly, only ``ShardSettings/TopicLimits/ceiling`` applies.
+        /// The maximum number of topics in the cluster; default 1,000,000. The cluster can exceed this limit in three
+        /// cases:
+        /// - By up to 25%, if the owner of the new topic has few topics so far (less than 5% of the limit).
+        /// - By up to 25%, if an admin creates a topic implicitly, for example by publishing to it.
+        /// - Up to ``ShardSettings/TopicLimits/ceiling``, if an admin creates a topic explicitly.
         package var limit = 1_000_000
         /// The maximum number of topics that fit into the node's memory; default unlimited. Even admins cannot exceed
         /// it.
@@ -128,11 +131,11 @@ package struct ShardSettings: Sendable {
 
     /// The limits and delays for presence and typing indicators.
     package struct PresenceSettings: Sendable {
-        /// The maximum number of presence entries on one event loop; default 20,000. There is one entry for each topic
-        /// member, responder and group member.
+        /// The maximum number of presence entries on one event loop; default 20,000. A connection uses one entry each
+        /// time it becomes present in a topic, registers as a responder, or joins a group.
         ///
-        /// A user with few entries (less than 5% of the limit) may still add more after the limit is reached. So the
-        /// loop can exceed the limit, but by at most 25%.
+        /// When the limit is reached, users who hold less than 5% of it may still add entries. The total can then
+        /// exceed the limit by up to 25%.
         package var perLoop = 20_000
         /// The maximum number of topics in which a connection can be present; default 1,000.
         package var perConnection = 1_000
@@ -141,11 +144,11 @@ package struct ShardSettings: Sendable {
         /// The maximum number of present members that are reported to clients individually; default 200. For a topic
         /// with more members, clients get only the count.
         package var listedMembers = 200
-        /// Like ``listedMembers``, but for subscriptions with the option ``OccupancyOptions/observesUsers``; default
-        /// 10,000.
+        /// The maximum number of members in a presence list, for a subscriber that uses
+        /// ``OccupancyOptions/observesUsers``; default 10,000. For other subscribers, the limit is ``listedMembers``.
         package let listedMembersOfUsers = 10_000
-        /// How often clients get the member count if a topic has more than ``listedMembers`` members; default once per
-        /// second.
+        /// How often clients get the member count of a large topic; default once per second. A topic is large if it has
+        /// more than ``listedMembers`` members.
         package let countDelay: Duration = .seconds(1)
         /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at
         /// most 10 s.
@@ -178,11 +181,12 @@ package struct ShardSettings: Sendable {
 
     /// The limits and delays for queue groups.
     package struct GroupSettings: Sendable {
-        /// The maximum number of queue groups with acknowledgements in the cluster; default 1,000. A user who is not an
-        /// admin can have at most half that number.
+        /// Limits the number of queue groups with acknowledgements in the cluster; default 1,000. An ordinary user can
+        /// create up to half that number. Once the cluster is at the limit, only two kinds of user can create more:
+        /// admins, and users who have created few groups so far.
         package let limit = 1_000
-        /// The maximum number of queue groups with acknowledgements in one topic; default 100. A user who may not
-        /// manage the topic can have at most half that number.
+        /// The limit on the number of acknowledged queue groups (those whose members acknowledge messages) in one
+        /// topic; default 100. A user without the right to manage the topic can create at most half that number.
         package var perTopic = 100
         /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
         /// Further messages remain in the log.
@@ -191,8 +195,8 @@ package struct ShardSettings: Sendable {
         package var waitingBytes = 1 << 20
         /// The maximum number of unacknowledged messages per member of a queue group; default 64.
         package var window = 64
-        /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. An idle member can
-        /// receive one message of any size.
+        /// The maximum total size of the unacknowledged messages per member of a queue group, in bytes; default 1 MiB.
+        /// A member with no unacknowledged messages can receive one message of any size.
         package let windowBytes = 1 << 20
         /// How many times a message is delivered before it becomes a dead letter; default 5.
         package var attempts = 5
@@ -206,14 +210,15 @@ package struct ShardSettings: Sendable {
         /// How long to wait after a node starts or stops before queue group work is redistributed among the nodes;
         /// default 1 s.
         package let takeoverDelay: Duration = .seconds(1)
-        /// The longest total delay before queue group work is redistributed; default 5 s. ``takeoverDelay`` begins
-        /// again whenever a node starts or stops. Without this limit, the wait might never end.
+        /// The longest time that a node waits before it redistributes the work of queue groups; default 5 s. Normally
+        /// it waits until no node has started or stopped for ``takeoverDelay``. If nodes keep restarting, that may
+        /// never happen.
         package let takeoverTimeout: Duration = .seconds(5)
         /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
         /// longer than ``takeoverDelay``, because the node must first discover its peers.
         package let firstTakeover: Duration = .seconds(5)
-        /// The node saves an unchanged queue group again after the topic `$groups` has grown by this many records.
-        /// `$groups` deletes its old records, so the group would otherwise be lost. Default 10,000.
+        /// How often the node saves an unchanged queue group again, counted in new records in the topic `$groups`;
+        /// default 10,000. `$groups` deletes its old records, so a group that was never saved again would be lost.
         package var refreshInterval: UInt64 = 10_000
         /// How long a group without members is remembered; default 14 days.
         package let lifetime: Duration = .seconds(14 * 86_400)
@@ -236,9 +241,9 @@ package struct ShardSettings: Sendable {
         /// How many bytes of messages one event loop may keep in memory for the consumer groups of one user; default 32
         /// MiB. Further messages are read from the log when a member has room for them.
         package var groupMessageBytes = 32 << 20
-        /// How many bytes the cursors of one user's consumer groups may use on one event loop; default 64 MiB. When the
-        /// user reaches this limit, further groups are suspended. Small groups, which use at most 1/256 of the limit,
-        /// are exempt.
+        /// The memory limit for the cursors of one user's consumer groups on one event loop, in bytes; default 64 MiB.
+        /// A group is suspended if the user's other groups have already used up this memory. A group that uses at most
+        /// 1/256 of the limit is never suspended.
         package var groupPositionBytes = 64 << 20
     }
 }

@@ -8,8 +8,8 @@ package struct Turn {
     package private(set) var effects: [ShardEffect] = []
     /// The number of refused requests. `ofSubscriptions` counts only those that the subscription limit refused.
     private(set) var refusals: (all: UInt64, ofSubscriptions: UInt64) = (0, 0)
-    /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
-    /// message, or visits one topic.
+    /// How many more steps the consumer groups may take, in total, while the shard processes the current input. A step
+    /// reads or assigns one message, or visits one topic.
     var groupBudget = ConsumerLimits.groupStepsPerTurn
     /// How many deliveries the shard has made for this input. A large message counts as several.
     /// ``DeliveryBacklog/receiversPerStep`` limits this number.
@@ -18,21 +18,23 @@ package struct Turn {
 
     package init(at now: Now) { self.now = now }
 
-    /// Swaps the turn's agenda (its pending deadlines and reads) and effects with the arguments. The shard calls this
-    /// before it processes an input, to lend its own values to the turn. It calls this again afterwards to get them
-    /// back. Swapping avoids a copy.
+    /// Swaps the turn's agenda (its pending deadlines and reads) and its effects with the two arguments.
+    ///
+    /// The shard uses this method to lend its own agenda and effects to the turn without copying them. It swaps once
+    /// before it processes an input, and swaps back afterwards.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)
     }
 
-    /// Adds `count` to `servedReceivers`. If the message is large, adds a multiple of `count`, because the delivery
-    /// takes more work.
+    /// Adds the work of delivering `message` to `count` receivers to `servedReceivers`. Each delivery counts as 1, plus
+    /// 1 for every 4 KiB of payload.
     mutating func countReceivers(_ count: Int, of message: Message) {
         servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
     }
 
-    /// Adds to `servedReceivers` the work of updating `count` subscriptions after a topic has changed.
+    /// Call this when a topic change has updated `count` subscriptions. Each update counts as one delivery in
+    /// `servedReceivers`.
     mutating func countUpdates(_ count: Int) { servedReceivers += count }
 
     // MARK: Effects
@@ -92,7 +94,7 @@ package struct Turn {
     mutating func removePendingRead(of id: ReadID) -> ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 
-/// A shard's pending deadlines and reads. They are kept from one input to the next.
+/// The deadlines and reads that a shard is waiting for.
 struct Agenda {
     fileprivate var deadlines = DeadlineQueue<Deadline>()
     fileprivate var expiries = Expiries()
@@ -104,8 +106,8 @@ struct Agenda {
     /// The time of the next deadline; the distant future if there is none.
     var nextDeadline: MonotonicTime { deadlines.next }
 
-    /// Returns the connection that is waiting for the read `id`. Returns nil if the read belongs to no connection, or
-    /// must finish even after the connection has closed.
+    /// Returns the connection that is waiting for the read `id`; nil if there is none. Also returns nil for a read that
+    /// must finish even if its client disconnects.
     func connection(awaiting id: ReadID) -> ConnectionID? {
         guard let purpose = reads[id] else { return nil }
         switch purpose {

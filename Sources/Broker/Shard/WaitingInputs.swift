@@ -14,11 +14,11 @@ import Model
 /// Those later records must not overtake the input either. Otherwise a new queue group would miss its first messages.
 /// So the loop passes ``nextSequence`` to ``Shard/holdRecords(after:)``.
 package struct WaitingInputs {
-    /// The maximum number of waiting inputs. At this limit, the event loop delivers all pending records without
-    /// pausing, so that the inputs have nothing left to wait for.
+    /// The maximum number of inputs in the queue. At this limit, the event loop delivers all pending log records
+    /// without pausing, so that the inputs can run.
     private static let limit = 65_536
-    /// When the waiting inputs hold this many bytes (64 MiB), the event loop delivers all pending records without
-    /// pausing.
+    /// The maximum total size of the waiting inputs: 64 MiB. At this limit, the event loop delivers all pending log
+    /// records without pausing, so that the inputs can run.
     private static let byteLimit = 64 << 20
 
     private var inputs = Deque<(sequence: UInt64, bytes: Int, run: () -> Void)>()
@@ -33,14 +33,15 @@ package struct WaitingInputs {
 
     package var isFull: Bool { inputs.count >= Self.limit || bytes >= Self.byteLimit }
 
-    /// Adds an input that needs all records up to the local sequence number `sequence`.
+    /// Queues the closure `run`. It waits until the shard has delivered all records up to the local sequence number
+    /// `sequence`.
     package mutating func append(needing sequence: UInt64, bytes: Int = 0, _ run: @escaping () -> Void) {
         inputs.append((sequence, bytes, run))
         self.bytes += bytes
     }
 
-    /// Removes and returns the oldest input, if all the records that it needs have been delivered. Otherwise returns
-    /// nil.
+    /// Removes and returns the oldest waiting input. Returns nil if there is none, or if that input still needs a
+    /// record after `sequence`.
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()
@@ -63,8 +64,8 @@ extension PeerMessage {
         }
     }
 
-    /// Returns the local sequence number of the last record that a shard must deliver before it handles this message.
-    /// Call this method when the message arrives.
+    /// Before a shard handles this message, it must deliver all records up to a certain local sequence number. Returns
+    /// that number. Call this method when the message arrives.
     package func lastRecordNeeded(from ledger: any Ledger) -> UInt64 {
         switch self {
         case .directory(.save), .consumer(.inquiry), .consumer(.answer), .numbering(.locate): ledger.lastSequence
@@ -74,7 +75,7 @@ extension PeerMessage {
 }
 
 extension QueryChunk {
-    /// The approximate memory that the rows hold, in bytes.
+    /// The approximate memory use of this chunk's rows, in bytes.
     package var waitingBytes: Int {
         var bytes = 0
         for row in rows {
@@ -99,13 +100,13 @@ extension Result<TopicPage, Refusal> {
         return page.messages.reduce(overhead) { $0 + overhead + $1.record.payloadCount }
     }
 
-    /// Returns the local sequence number of the last record that a shard must deliver before it handles the result of
-    /// this read. Call this method when the result arrives.
+    /// Returns the local sequence number that this read result must wait for. The shard delivers all records up to that
+    /// number first, and then handles the result. Call this method when the result arrives.
     func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
         switch purpose {
-        // A cancelled read (nil) or a one-time lookup does not lead to live delivery. So its result needs to wait only
-        // for topic changes, not for messages.
+        // These results wait only for topic changes. A read must also wait for messages only if live delivery follows
+        // it. Nothing follows a cancelled read (nil) or a one-time lookup.
         case nil, .history, .row: return ledger.lastTopicChange
         default: return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
         }

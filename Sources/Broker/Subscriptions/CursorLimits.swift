@@ -1,23 +1,23 @@
 import Model
 
-// A client can put invented partitions in its cursors. The node must keep these entries, because they might be real
-// partitions that it has not seen yet. To limit memory use, cursor entries count towards
-// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+// A cursor has one entry for each partition. A client can fill its cursors with partitions that do not exist. The node
+// cannot drop those entries, because they look like real partitions that it has not seen yet. To limit memory use,
+// cursor entries count towards ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
 
 extension Cursor {
-    /// The number of entries in this cursor, not counting the first 128. Only these extra entries count towards the
-    /// connection's limit. An honest client rarely sends a cursor with more than 128 entries.
+    /// How many of this cursor's entries count towards the connection's limit. The first 128 are free, because a normal
+    /// client rarely sends more.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 
 extension [TopicName: Cursor] {
-    /// The size of this dictionary: each topic counts 1, and so does each entry of a cursor.
+    /// The number of topics, plus the number of entries in all their cursors.
     var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
 }
 
 extension TopicRead {
-    /// How many entries of this read's cursor count towards the connection's limit. The result is 0 unless the read is
-    /// a history request with a cursor.
+    /// How many entries of this read's cursor count towards the connection's limit on cursor entries. Only a history
+    /// read that starts from a cursor counts. For other reads, the result is 0.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }

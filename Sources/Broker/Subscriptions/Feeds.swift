@@ -1,7 +1,7 @@
 import Model
 
-/// Manages each session's position and delivery mode in a topic (``TopicFeed``). It also sends messages and cursor
-/// updates to individual sessions.
+/// Tracks how far each session has read in each topic, and whether the session gets live messages or is catching up
+/// (``TopicFeed``). This class also sends messages and cursor updates to individual sessions.
 package final class Feeds {
     private let context: ShardContext
     private let authorizer: Authorizer
@@ -31,13 +31,13 @@ package final class Feeds {
         enter(stage, sessionIndex, topic, &turn)
     }
 
-    /// Switches a session to live delivery of a topic's messages.
+    /// Starts sending a topic's messages to a session as they arrive (live delivery).
     ///
-    /// Normally, the session joins the topic's list of receivers, and everyone on that list gets every message. But in
-    /// these cases, the shard must check each message separately for this session:
+    /// Normally, the session joins the topic's list of receivers, which all get every message. In the following cases,
+    /// the event loop instead decides for each message whether this session gets it:
     /// - The session filters the topic's messages.
     /// - Some of the topic's messages are visible only to certain readers.
-    /// - The client has already seen messages that this loop has not delivered yet.
+    /// - The client is ahead of the event loop: it already has messages that the loop has yet to deliver.
     func goLive(_ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn) {
         guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
         let isCaughtUp =
@@ -81,13 +81,14 @@ package final class Feeds {
     /// old partitions, one *summary entry* can replace them.
     ///
     /// Older clients do not understand summary entries. So by default, the result has both the summary entry and the
-    /// old partitions. A newer client shows that it understands them through its `since` cursor: that cursor has a
-    /// summary entry, and omits the old partitions. For such a client, the result omits them too.
+    /// old partitions. The old partitions are left out only if the client also left them out of its own `since` cursor,
+    /// and sent a summary entry instead.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = context.topics[topic]
-        // A summary entry says that the client has read all of a node's old partitions. This node can know that only
-        // for a topic on disk. In a memory topic, another node may have messages that this node never received.
+        // Add summary entries only for a topic on disk. Such an entry claims that the client has read everything in a
+        // node's old partitions. For a memory topic, this node cannot be sure of that: other nodes may have messages
+        // that it never received.
         if state.definition.durability == .disk, context.topics.deliveredThrough >= context.peers.ended.through {
             complete(&startCursor, state)
         }
@@ -115,8 +116,8 @@ package final class Feeds {
         context.sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 
-    /// Takes the session with this name off the topic's broadcast list, so that it can skip the topic's next message.
-    /// The session returns to the list at the end of the batch.
+    /// Takes the named session off the topic's broadcast list, because the topic's next message must not go to that
+    /// session. The session is put back on the list after the current batch of messages.
     func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -161,8 +162,8 @@ package final class Feeds {
         turn.emit(.notify(context.sessions[sessionIndex].connection, .event(item)))
     }
 
-    /// Skips a message that a subscriber must not see. This advances the subscriber's cursor, so the method schedules a
-    /// notice that tells the client the new cursor.
+    /// Skips a message that a subscriber must not see. The subscriber's cursor still moves past the message, so this
+    /// method schedules a notice that tells the client its new cursor.
     func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -182,8 +183,8 @@ package final class Feeds {
         turn.emit(.notify(context.sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
-    /// Tells a subscriber its new cursor. A timer calls this method after the cursor has moved past messages that the
-    /// subscriber was not sent.
+    /// Tells a subscriber its new cursor. When messages are skipped for a subscriber, its cursor still moves past them.
+    /// A timer then calls this method.
     func noticeIsDue(_ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].feeds[topic] != nil
@@ -215,8 +216,8 @@ package final class Feeds {
         }
     }
 
-    /// Explains why offsets are missing from the live stream, so that subscribers can be told. Returns nil for a table.
-    /// In a table, a missing offset is just an outdated version of a row, and subscribers are not told about it.
+    /// Returns the reason to give subscribers when a topic's live messages skip some offsets. Returns nil for a table:
+    /// there, a skipped offset is only an outdated version of a row, so no gap is reported.
     func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         context.topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }
@@ -307,8 +308,8 @@ package final class Feeds {
         }
     }
 
-    /// Starts to deliver a topic's messages to a session, beginning after `cursor`. The session receives everything
-    /// that this loop delivers from now on.
+    /// Starts to deliver a topic's messages to a session. `cursor` is the session's starting position. The session
+    /// receives those messages of the topic that this event loop delivers from now on.
     ///
     /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func follow(

@@ -43,7 +43,8 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         }
     }
 
-    /// Searches in linear time (Knuth-Morris-Pratt). The standard library's generic search needs about 300 ns per byte.
+    /// Whether `value` contains `part`. Uses the Knuth-Morris-Pratt algorithm, which takes linear time. The standard
+    /// library's generic search would be too slow: it needs about 300 ns per byte.
     private static func contains(_ part: [UInt8], in value: [UInt8]) -> Bool {
         guard part.count <= value.count else { return false }
         // After n bytes have matched and the next one does not, the search continues as if `fallbacks[n]` bytes had

@@ -30,8 +30,8 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// The filter whose messages the other nodes should forward. Nil if the announcement comes from
-        /// ``announce(for:_:)``, which asks for no messages.
+        /// The filter whose messages the other nodes should forward. Nil if the announcement only asks them for a
+        /// confirmation (see ``announce(for:_:)``).
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
@@ -100,13 +100,14 @@ package struct Interests {
         interests[filter.widened(afterLevels: Self.announcedLevels)]?.isConfirmed == true
     }
 
-    /// Makes a subscription wait until the other nodes have confirmed the announcement `id`.
+    /// Makes a subscription wait until the other nodes confirm that they will forward its messages. `id` identifies the
+    /// request that asked them to do so.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes a subscription wait for a confirmation from the other nodes. No other subscription shares this
-    /// confirmation. Used when a responder or group member joins.
+    /// Makes one subscription wait for a confirmation from the other nodes, for example when it joins as a responder or
+    /// group member. The caller must ask for the confirmation.
     ///
-    /// - Returns: the id to pass to `confirmed`.
+    /// - Returns: a new id. Pass it to `confirmed` when the confirmation arrives.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])
@@ -122,18 +123,20 @@ package struct Interests {
         return id
     }
 
-    /// Called when a subscription stops waiting for the announcement `id`. If the announcement has no filter, it was
-    /// made for this subscription alone, and is removed. An announcement with a filter is kept, because other
-    /// subscriptions may be waiting for it.
+    /// Called when a subscription stops waiting for the other nodes to confirm the announcement `id`.
+    ///
+    /// An announcement without a filter belongs to this subscription alone, so it is removed. An announcement with a
+    /// filter is kept, because other subscriptions may be waiting for it.
     package mutating func stopWaiting(for id: InterestID, _ turn: inout Turn) {
         guard let announcement = announcements[id], announcement.filter == nil else { return }
         announcements[id] = nil
         turn.cancel(.interest(id))
     }
 
-    /// Called when the other nodes have confirmed an announcement, or when the timeout has expired.
+    /// Called when the other nodes have confirmed that they will forward the topics that this loop asked for. Also
+    /// called if they do not confirm in time.
     ///
-    /// - Returns: the subscriptions that were waiting for the announcement.
+    /// - Returns: the subscriptions that were waiting for the confirmation.
     package mutating func confirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
         turn.cancel(.interest(id))
         guard let announcement = announcements.removeValue(forKey: id) else { return [] }

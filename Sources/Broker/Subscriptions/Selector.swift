@@ -11,7 +11,7 @@ package struct Selector: Hashable {
     let size: Int
     /// Computed once, because thousands of subscriptions can share a selector.
     private let hash: Int
-    /// The key for caching whether a message matches `fields`. A selector with only a few fields has no key, because
+    /// A hash of `fields`, used as the key in a cache of match results. Nil if there are only a few fields, because
     /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
 
@@ -21,9 +21,11 @@ package struct Selector: Hashable {
         let value: ExpectedJSON
     }
 
-    /// A 128-bit hash of a list of fields, used as a cache key. The list itself would be too slow as a key: comparing
-    /// two lists takes almost as long as the match that the cache is meant to save. A client cannot construct a
-    /// collision, because `Hasher` has a secret random key.
+    /// A 128-bit hash of a list of fields. It is the key in the cache that remembers whether a message matches those
+    /// fields.
+    ///
+    /// Using the list itself as the key would save little time: comparing two lists takes almost as long as checking
+    /// the message again. A client cannot construct a collision, because `Hasher` is seeded with a random secret.
     fileprivate struct Fingerprint: Hashable {
         private let first: Int
         private let second: Int
@@ -80,8 +82,9 @@ package struct Selector: Hashable {
             case .anyEvent(let names): events = try Self.events(names, after: events)
             case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
-                // Quote only the start of the key, because the error is repeated for each topic in the command. Cut by
-                // code points, because a single `Character` can be arbitrarily long.
+                // Keep the error short by quoting only the start of the key. The reply repeats the error for each topic
+                // in the command. The excerpt's length is measured in code points, because a single `Character` can be
+                // arbitrarily long.
                 var subject: String { "the filter on \"\(key.excerpt())\"" }
                 do throws(JSONError) {
                     let value = try JSONView(parsing: text, depthLimit: JSONMembers.depthLimit)
@@ -168,8 +171,8 @@ struct SelectorStore {
     func cost(of selector: Selector) -> Int { uses[selector] == nil ? selector.size : 0 }
 }
 
-/// A message that is checked against the selectors of many subscribers. Work that is the same for all subscribers is
-/// done at most once.
+/// Wraps a message while it is matched against the selectors of many subscribers. Caches what all these checks need,
+/// such as the parsed payload.
 package struct SelectedMessage {
     let message: Message
     /// If the message is a report about a scheduled job: who may read it. This is computed for the first subscriber and

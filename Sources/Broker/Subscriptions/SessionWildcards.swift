@@ -12,14 +12,14 @@ struct SessionWildcards {
     /// Every session starts with a copy of this empty tree. Copying it is much faster than creating a new one.
     private static let noFilters = FilterTree<Void>()
 
-    /// The number of filter levels that add 1 to ``costPerTopic``. Matching a topic against this many levels takes
-    /// about as long as all the other work for that topic.
+    /// Used to compute ``costPerTopic``, which grows by 1 for every 32 filter levels. Comparing a topic name with 32
+    /// levels takes about as long as all the other work for one topic.
     private static let levelsPerUnitOfWork = 32
 
     private var filters = noFilters
     /// The number of filters with each shape (pattern of wildcard levels).
     private var shapes: [String: Int] = [:]
-    /// The total number of levels in all keys of `shapes`.
+    /// The total number of levels in the session's filters. Filters with the same shape are counted only once.
     private var levelCount = 0
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
@@ -27,8 +27,8 @@ struct SessionWildcards {
 
     var isEmpty: Bool { shapes.isEmpty }
 
-    /// The cost of matching one topic against these filters. ``ShardSettings/TopicLimits/perTurn`` limits the sum of
-    /// these costs.
+    /// The units of work needed to match one topic against these filters. The value is 1 unless the filters have many
+    /// levels. An event loop does about ``ShardSettings/TopicLimits/perTurn`` units in one iteration.
     var costPerTopic: Int { 1 + levelCount / Self.levelsPerUnitOfWork }
 
     /// Whether a filter can be added without exceeding ``shapeLimit``.

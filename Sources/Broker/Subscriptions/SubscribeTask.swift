@@ -9,8 +9,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// The number of `since` cursor entries that are charged to the session for this task. Each session has a limit on
-    /// such entries. The charge ends when the subscription is set up.
+    /// How many entries of the cursors in `since` count towards the session's limit on cursor entries. They count only
+    /// until the subscription is set up.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -20,13 +20,14 @@ package struct SubscribeTask {
     let channel: ChannelOptions
     /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
-    /// The generation that the topic had when the queue group's record was stored; nil if the group has no record.
+    /// The topic's generation when this task started to join a queue group with acknowledgements; nil for other
+    /// subscriptions. Used to detect that the topic was deleted and created again in the meantime.
     var groupGeneration: UInt32?
     /// Whether all nodes have been told that this connection is a responder or group member. Also true if the nodes do
     /// not need to be told.
     var isAnnounced: Bool
-    /// The id of the confirmation that the subscription is waiting for; nil if it is not waiting. For example, the
-    /// other nodes may have to confirm that they will forward the topic's messages.
+    /// Set while the subscription waits for a confirmation, and identifies that confirmation. For example, the other
+    /// nodes may have to confirm that they will forward the topic's messages.
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
@@ -45,8 +46,8 @@ package struct SubscribeTask {
     /// Whether the subscription needs neither a start position from the log nor a confirmation from other nodes.
     var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && group == nil }
 
-    /// The page that the log returned when the subscription's start position in this topic was looked up. Nil if the
-    /// topic was created after the lookup.
+    /// A new subscription asks the log where to start in each topic. Returns the log's answer for this topic; nil if
+    /// the topic was created after the subscription asked.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
         guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
         return found.page
@@ -64,8 +65,8 @@ package struct SubscribeTask {
 
     /// Returns the position from which the client wants to read a topic.
     ///
-    /// The client may have sent cursors only for other topics. If it also sent a time (the case `.recent`), this topic
-    /// is read from that time. Otherwise it is read from its oldest message.
+    /// If the client sent cursors, but none for this topic, reading starts at the oldest message. The exception is
+    /// `.recent`, where reading starts at the time that the client sent.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

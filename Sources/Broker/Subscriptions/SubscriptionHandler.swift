@@ -62,8 +62,9 @@ final class SubscriptionHandler {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: the number of entries in the client's `since` cursors. This number counts towards the
-    ///   session's limit until the subscription is set up.
+    /// - Parameter entries: the size of the client's `since` cursors, in entries (one per partition). A session may
+    ///   hold only a limited number of cursor entries. These entries count towards that limit until the subscription is
+    ///   set up.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -71,9 +72,9 @@ final class SubscriptionHandler {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
         let channel = filter.exact == nil ? ChannelOptions() : command.channel
-        // A subscription can give the session extra rights on its topic (a grant). If an earlier unsubscribe request is
-        // still queued, the old grant is still in place, but nothing checks its expiry any more. Replace or remove the
-        // old grant, or the session would keep those rights forever.
+        // Replace or remove any old grant (extra rights that an earlier subscription gave the session on this topic).
+        // The old grant can still exist if the request to unsubscribe is still queued. Nothing checks its expiry any
+        // more, so the session would otherwise keep those rights forever.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
         }
@@ -132,8 +133,8 @@ final class SubscriptionHandler {
         let topic = try topicHandler.findOrCreate(
             name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
-        // Do not reveal that the topic exists. For a missing topic, a client that wants to consume gets the error "may
-        // not consume". So prefer that error here too, rather than "may not read".
+        // The error must not reveal that the topic exists. If the topic did not exist, a client that wants to consume
+        // would get "may not consume". So give it the same error if possible, instead of "may not read".
         throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -161,8 +162,8 @@ final class SubscriptionHandler {
         topicWorker.runOrEnqueue(.start(id), sessionIndex, &turn)
     }
 
-    /// Tells all nodes about a responder or group member before its subscription goes live. This way, the client can
-    /// receive any request or message that is sent after the subscribe reply.
+    /// Tells all nodes about a new responder or group member. The client gets the reply to its `subscribe` only
+    /// afterwards. So by the time the client has that reply, other nodes can send it requests or group messages.
     private func announce(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact else {
             preconditionFailure("only a topic has responders and groups")
@@ -186,10 +187,9 @@ final class SubscriptionHandler {
     /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
     ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // Skip the fast path if the subscription has a grant (extra rights on the topic), because the grant could get
-        // lost. `deliverThroughHeads` below can end an earlier subscription to the same topic, and ending a
-        // subscription removes the grant. The normal setup is safe: it stores the task, and a stored task keeps the
-        // grant alive.
+        // A grant gives a subscriber extra rights on the topic. The fast path could lose a grant: `deliverThroughHeads`
+        // below can end an earlier subscription to the same topic, which removes the grant. So subscriptions with a
+        // grant use the normal setup, which keeps the grant by storing the task.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -201,9 +201,11 @@ final class SubscriptionHandler {
         return true
     }
 
-    /// Makes sure that a group is stored durably, as a ``GroupRecord``, before a member joins. Only groups whose
-    /// members acknowledge messages are stored. A new group's record contains its start position and must reach a
-    /// majority of the replicas. From then on, the group loses no messages.
+    /// Stores a group durably, as a ``GroupRecord``, before a member joins. This is done only for groups whose members
+    /// acknowledge messages.
+    ///
+    /// The record says where a new group starts reading. The member waits until a majority of the replicas have the
+    /// record. From then on, the group loses no messages.
     private func recordGroup(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group else {
             return
@@ -228,8 +230,8 @@ final class SubscriptionHandler {
 
     /// Makes a new group member wait until the group's record is durable.
     ///
-    /// This loop does not know the group until it has processed the log up to `sequence`. If the loop is not that far
-    /// yet, the method tries again later.
+    /// - Parameter sequence: the local sequence number up to which the event loop must process the log before it can
+    ///   look up the group. If the loop has not got that far, the method schedules a retry.
     func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
             let generation = task.groupGeneration
@@ -246,7 +248,8 @@ final class SubscriptionHandler {
             task.reference, &turn)
     }
 
-    /// Returns the reason why a member cannot have this identity; nil if it can.
+    /// Checks that the user name and the state in a presence identity are not too long. Returns nil if both are within
+    /// their limits.
     private func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
         guard let identity else { return nil }
         guard identity.state.count > context.settings.presence.stateBytes else {
@@ -257,7 +260,8 @@ final class SubscriptionHandler {
                 + "it may have at most \(context.settings.presence.stateBytes)")
     }
 
-    /// Continues the setup of a subscription if it was waiting for this confirmation.
+    /// Handles the confirmation `id`, which other nodes have given. If the subscription `task` was waiting for it,
+    /// continues to set up that subscription.
     func endWait(of task: SubscribeTask.ID, for id: InterestID, _ turn: inout Turn) {
         if context.subscriptions.endWait(of: task, for: id) { continueSubscribing(task, &turn) }
     }

@@ -49,7 +49,8 @@ final class SubscriptionLifecycle {
     func activate(_ task: SubscribeTask, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let name = context.topics[topic].name
         let before = register(task, sessionIndex, &turn)
-        // The topic may have become a memory topic since the client subscribed.
+        // The topic may have become a memory topic since the client subscribed. If so, ask the other nodes to forward
+        // the topic's messages.
         holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
         let page = page(of: task, topic)
         let missed = page?.missed ?? 0
@@ -129,9 +130,9 @@ final class SubscriptionLifecycle {
         presence.changeOccupancy(
             task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,
             to: task.channel.occupancy, &turn)
-        // Keep the client's cursors for topics that do not exist yet, and for topics that it may not read. Both kinds
-        // must count towards the limit on cursor entries. Otherwise a client could tell a private topic from a missing
-        // one by testing whether its cursor counts.
+        // The client may have sent cursors for topics that do not exist yet, or that it may not read. Keep both kinds,
+        // so that both count towards the limit on cursor entries. If only one kind counted, a client could use the
+        // limit to find out whether a private topic exists.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
@@ -147,9 +148,10 @@ final class SubscriptionLifecycle {
         return replaced.presence
     }
 
-    /// Starts to deliver a topic that matches one of a session's wildcards. There are two cases:
-    /// - The topic is new. Delivery starts at the client's `since` cursor, or at the beginning if it sent none.
-    /// - The session has just gained read access to an existing topic. It gets only future messages.
+    /// Starts to deliver a topic that matches one of a session's wildcards.
+    ///
+    /// For a new topic, delivery starts at the client's `since` cursor. Without a cursor, it starts at the beginning.
+    /// For an existing topic that the session has just been allowed to read, only future messages are delivered.
     ///
     /// - Parameters:
     ///   - filters: the session's wildcards that match the topic, in any order.
@@ -167,9 +169,8 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // The client may already have seen rows that this node has not received yet. Move its cursor back to this
-            // node's latest offsets, so that the client gets those rows when they arrive here. When `isNew` is false,
-            // the log corrects the cursor instead.
+            // On another node, the client may have seen rows that this node has not received yet. Move the cursor back
+            // to this node's latest offsets, so that the client gets those rows when they arrive here.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(
@@ -182,8 +183,11 @@ final class SubscriptionLifecycle {
         feeds.follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
     }
 
-    /// Removes and returns the client's cursor for a topic that was missing or unreadable when the client subscribed.
-    /// If several subscriptions have such a cursor, the subscription whose filter sorts last provides the result.
+    /// Removes and returns a topic's pending cursor. A cursor is pending if the client sent it when subscribing, but
+    /// the topic was missing or unreadable at that time.
+    ///
+    /// Several subscriptions can each have a pending cursor for the topic. This method then removes them all, and
+    /// returns the cursor of the filter that sorts last.
     private func removePendingCursor(for name: TopicName, from filters: [TopicFilter], _ sessionIndex: SessionIndex)
         -> Cursor?
     {
@@ -200,7 +204,7 @@ final class SubscriptionLifecycle {
         return found.max(by: { $0.filter < $1.filter })?.cursor
     }
 
-    /// A subscription can give its session extra rights on a topic (a grant). This method removes the grant, unless the
+    /// Removes the extra rights on a topic (the grant) that a subscription gave to its session. Does nothing if the
     /// session still has an active or pending subscription to that topic.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !context.sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
@@ -235,8 +239,8 @@ final class SubscriptionLifecycle {
     /// Makes a subscription wait until its topic is created.
     func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         context.subscriptions.wait(context.sessions[sessionIndex].connection, for: name)
-        // The topic may be created as an in-memory topic. Other nodes forward the messages of such a topic only to
-        // nodes that have asked for them. Ask now, so that the subscriber does not miss the first messages.
+        // The topic might turn out to be an in-memory topic. In that case, other nodes forward its messages only if
+        // this node has asked for them. Ask now, so that the subscriber does not miss the first messages.
         holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
     }
 
@@ -258,11 +262,10 @@ final class SubscriptionLifecycle {
         }
     }
 
-    /// Asks the other nodes to forward a topic's messages, if the topic has become a memory topic since the session
-    /// subscribed.
+    /// Asks the other nodes to forward a topic's messages if it is now a memory topic.
     ///
-    /// This can happen if two nodes create the same topic at once, one as a disk topic and one as a memory topic. The
-    /// earlier creation then wins on both nodes.
+    /// A disk topic can turn into a memory topic after a session has subscribed. Two nodes may create the same topic at
+    /// once, one on disk and one in memory. Both nodes then keep the version that was created first.
     func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
         let definition = context.topics[topic].definition
         guard definition.durability == .memory else { return }
@@ -345,10 +348,11 @@ final class SubscriptionLifecycle {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    /// Rechecks the permissions of clients that are still joining a topic as responders or group members. If a client
-    /// has lost access, or the topic is gone, this method tells the other nodes to forget that client.
+    /// Rechecks the permissions of clients that have started to subscribe to a topic as responders or group members,
+    /// but have not finished. If such a client has lost access, or the topic is gone, tells the other nodes to forget
+    /// the client.
     ///
-    /// It does not cancel the client's subscription: the last step of subscribing checks the permissions again.
+    /// The subscription itself is not cancelled here, because its last setup step checks the permissions again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
         for task in context.subscriptions.announcingTasks(in: name) {
             guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }
@@ -378,8 +382,8 @@ final class SubscriptionLifecycle {
 
     /// Checks that the session may still receive a topic's messages, and stops delivering them if it may not.
     func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // A caller may check many topics over several iterations of the event loop. In the meantime, this topic may
-        // have been deleted and its index reused, so make sure that the session still follows it.
+        // Make sure that the session still follows this topic. A caller may spread its checks over several iterations
+        // of the event loop. By now, the topic may have been deleted, and another topic may have its index.
         guard context.sessions[ifOpen: sessionIndex]?.feeds[topic] != nil,
             let refusal = authorizer.followRefusal(sessionIndex, topic)
         else { return }

@@ -1,12 +1,11 @@
 import Model
 
-/// The subscriptions of one event loop, from the subscribe request until they end.
+/// The subscriptions of one event loop, including those that are still being set up.
 ///
-/// While a subscription is being set up, it is a ``SubscribeTask``. Once it is live, it is stored in its session. The
-/// following applies to both stages:
+/// During setup, a subscription is a ``SubscribeTask``. Once it is live, it is stored in its session. In both stages:
 ///
-/// - The subscription's selector and cursor entries count towards the session's limits.
-/// - The subscription may need other nodes to forward the messages of in-memory topics (``Interests``).
+/// - Its selector and the entries of its cursor count towards the session's limits.
+/// - It can need messages of in-memory topics from other nodes. ``Interests`` asks those nodes to forward them.
 package struct Subscriptions {
     /// The number of live subscriptions.
     package private(set) var count = 0
@@ -108,13 +107,14 @@ package struct Subscriptions {
         _modify { yield &tasks[id] }
     }
 
-    /// A task that the caller knows to exist.
+    /// Accesses the task with this id. Crashes if there is no such task.
     subscript(existingTask id: SubscribeTask.ID) -> SubscribeTask {
         get { tasks[existing: id] }
         _modify { yield &tasks[existing: id] }
     }
 
-    /// Returns the pending subscriptions of a topic's responders and group members, oldest first.
+    /// Returns a topic's subscriptions that are still being set up, oldest first. Includes only those that will answer
+    /// requests or join a group.
     func announcingTasks(in topic: TopicName) -> [SubscribeTask] {
         guard let ids = announcing[topic] else { return [] }
         return ids.sorted().compactMap { tasks[$0] }
@@ -169,8 +169,8 @@ package struct Subscriptions {
         return task
     }
 
-    /// Pauses the setup of a subscription until all nodes have confirmed the announcements that this loop has already
-    /// sent. For example, the loop announces each new responder or group member.
+    /// Pauses the setup of a subscription until the other nodes confirm that they have processed this loop's
+    /// announcements. This ensures, for example, that they know about a new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[existing: id].isAnnounced = true
         tasks[existing: id].interest = interests.confirmAnnouncements(for: id, &turn)
@@ -178,15 +178,15 @@ package struct Subscriptions {
 
     /// Pauses the setup of a subscription until its queue group has been stored durably.
     ///
-    /// - Returns: an id. To continue the setup, report this id as confirmed.
+    /// - Returns: the id to pass to ``endWait(of:for:)`` once the group is stored.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[existing: id].interest = announcement
         return announcement
     }
 
-    /// Notes that the other nodes have confirmed `interest`, so the task no longer waits for it. Returns false if the
-    /// task no longer exists, or is waiting for something else.
+    /// Ends the wait of a subscribe task, because the confirmation with the id `interest` has arrived. Returns false if
+    /// the task no longer exists, or is not waiting for this confirmation.
     mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
         guard tasks[id]?.interest == interest else { return false }
         tasks[existing: id].interest = nil
@@ -212,11 +212,11 @@ package struct Subscriptions {
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
 
-    /// Makes a consumer wait until the other nodes confirm that they will forward its messages.
+    /// Makes a consumer wait until the other nodes confirm that they will forward the messages that it subscribes to.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 
-    /// Called when the other nodes have confirmed the announcement `id`. Returns the ids of the subscribe tasks and
-    /// consumers that were waiting for it.
+    /// Called when the other nodes have confirmed that they will forward the messages for a filter. Returns the ids of
+    /// the subscribe tasks and consumers that were waiting for this confirmation.
     package mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
         interests.confirmed(id, &turn)
     }

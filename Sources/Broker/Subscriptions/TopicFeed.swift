@@ -6,14 +6,14 @@ struct TopicFeed {
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
-    /// The offsets of messages that were filtered out. The client has not been told about them yet.
+    /// The offsets that the client must still be told to skip, because the filters rejected those messages.
     var unseen = Cursor()
-    /// Whether a timer is running that will send the offsets in `unseen` to the client.
+    /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false
 
     /// Where the connection gets its messages from.
     enum Stage {
-        /// The connection gets every new message, through a broadcast to the topic's list of receivers.
+        /// The connection is on the topic's list of receivers. Every new message is sent to everyone on that list.
         case listed
         /// The connection gets new messages, except those that the client already has. The shard skips a message if
         /// either of these is true:
@@ -27,7 +27,7 @@ struct TopicFeed {
     /// The state of a connection that is catching up from the log.
     struct Reading {
         var cursor: Cursor
-        /// The connection has already read all messages up to this local sequence number.
+        /// A local sequence number. The connection has already read all messages up to this number.
         var after: UInt64
         /// Messages up to this local sequence number belong to the initial snapshot; 0 if there is none.
         var snapshotThrough: UInt64 = 0
@@ -51,8 +51,8 @@ struct TopicFeed {
     /// Updates the catch-up state. Does nothing if the connection follows the live stream.
     mutating func edit(_ change: (inout Reading) -> Void) {
         guard case .reading(var reading) = stage else { return }
-        // Clear `stage` first. Otherwise it would still refer to the cursor in `reading`, and `change` would have to
-        // copy that cursor.
+        // Clear `stage` first, so that `reading` holds the only reference to the cursor. `change` can then modify the
+        // cursor without copying it.
         stage = .listed
         change(&reading)
         stage = .reading(reading)

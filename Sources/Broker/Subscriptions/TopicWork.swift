@@ -11,9 +11,10 @@ package final class TopicWork {
     /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
-    /// Limits the topic names in replies that a congested client has not read yet. At this limit, the client's next
-    /// wildcard subscription must wait until the client has read those replies. The limit is needed because the reply
-    /// to a wildcard subscription lists every matching topic.
+    /// How many topic names may pile up in replies that a congested client has not read yet.
+    ///
+    /// The reply to a wildcard subscription lists every matching topic, so it can be large. At this limit, the client's
+    /// next wildcard subscription waits until the client has read the earlier replies.
     static let unreadTopicLimit = 4_096
 
     package enum Job {
@@ -26,8 +27,8 @@ package final class TopicWork {
         case activate(SubscribeTask.ID)
         /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
-        /// Ends subscriptions. `number` shows which request came first: if a subscription's task id is below `number`,
-        /// the client subscribed before it asked to unsubscribe.
+        /// Ends subscriptions. `number` comes from the same counter as the ids of subscribe tasks. So a task with a
+        /// lower id was requested before this unsubscribe request.
         case unsubscribe([TopicFilter], RequestReference, number: UInt64)
         case leave(Leaving)
         case checkAccess(AccessCheck)
@@ -41,11 +42,12 @@ package final class TopicWork {
         var topics: LeftTopics
     }
 
-    /// How to find the topics that are affected when a client unsubscribes from wildcards.
+    /// The topics that still have to be checked after a client has unsubscribed from wildcards.
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
-        /// The topics that the session follows and that match these filters.
+        /// Go through the session's topics (the first value), and pick those that match a wildcard filter (the second
+        /// value).
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)
     }
 
@@ -69,14 +71,15 @@ package final class TopicWork {
     /// that it counts as busy.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
-    /// For each congested session, how many topics were listed in the replies sent since the congestion began.
+    /// For each congested session, the total number of topics in the replies that its client has not read yet. The
+    /// count is reset when the congestion ends.
     private var unreadTopics: [ConnectionID: Int] = [:]
     /// The sessions whose jobs are paused until the client has read its replies. They are left out of `turns`, the
     /// round-robin queue.
     private var suspended: Set<ConnectionID> = []
-    /// The wildcard subscriptions that must wait, because their session has reached the limit
-    /// ``ShardSettings/ConnectionSettings/pendingStarts``. They can start once the session has finished other jobs. If
-    /// they waited in `jobs`, they would block those other jobs forever.
+    /// The wildcard subscriptions that cannot start yet, because their session has reached the limit
+    /// ``ShardSettings/ConnectionSettings/pendingStarts``. They wait for the session's other jobs to finish. So they
+    /// must stay out of the `jobs` queue, where they would block the very jobs that they wait for.
     private var postponed: [ConnectionID: Deque<SubscribeTask.ID>] = [:]
     /// The sessions that have a ``Job/startPostponed`` job in their queue.
     private var resuming: Set<ConnectionID> = []
@@ -113,7 +116,7 @@ package final class TopicWork {
     /// limit. Rounds up, so that every job makes progress.
     func topicsLeft(costing cost: Int) -> Int { (left + cost - 1) / cost }
 
-    /// Subtracts `count` topics from the work limit, at `cost` units each.
+    /// Subtracts the cost of processing `count` topics from the work limit. Each topic uses `cost` units.
     func spend(_ count: Int, costing cost: Int) { left -= min(count * cost, left) }
 
     /// Adds a job to the end of its session's queue.
@@ -147,7 +150,7 @@ package final class TopicWork {
         jobs[existing: connection].append(.checkAccess(AccessCheck(followed: [])))
     }
 
-    /// Called before a job runs directly, without going through the queue.
+    /// Marks a session as busy. Call it before you run one of the session's jobs without queueing it.
     func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.
@@ -177,14 +180,14 @@ package final class TopicWork {
 
     // MARK: Backpressure
 
-    /// Counts the topics listed in a reply that the client has not read yet. Call it when a reply is sent to a
-    /// congested connection.
+    /// Adds `count` to the number of topics that are listed in the client's unread replies. Call this when sending a
+    /// reply to a congested connection.
     func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
         unreadTopics[connection, default: 0] += count
     }
 
-    /// Whether there are too many topics in the replies that the client has not read yet. If so, the client's next
-    /// wildcard subscription must wait until the client has read those replies.
+    /// Whether the client's unread replies list too many topics in total. If so, the client's next wildcard
+    /// subscription must wait until the client has read those replies.
     func hasTooManyUnreadTopics(_ connection: ConnectionID) -> Bool {
         unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
     }
@@ -242,10 +245,10 @@ package final class TopicWork {
         _modify { yield &activations[existing: connection] }
     }
 
-    /// Adds a topic to the list of a wildcard subscription that is still being set up. Call this before the session
-    /// starts to receive the topic's messages.
+    /// While a wildcard subscription is being set up, it collects the topics that match. This method adds one topic to
+    /// that collection. Call it before the session starts to receive the topic's messages.
     ///
-    /// Does nothing if the wildcard does not match the topic, or if the list is already complete.
+    /// Does nothing if the wildcard does not match the topic, or if the subscription has finished collecting.
     ///
     /// - Returns: whether the topic's messages must be held back until the subscribe reply is sent.
     func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {

@@ -1,7 +1,7 @@
 import Model
 
-/// Runs the jobs in ``TopicWork``: finding where subscriptions start, activating wildcards, unsubscribing, and
-/// rechecking permissions.
+/// Runs the jobs in ``TopicWork``. These jobs find the start positions of subscriptions, activate wildcard
+/// subscriptions, end subscriptions, and recheck permissions.
 ///
 /// A request can affect many topics. In one iteration, the event loop processes at most
 /// ``ShardSettings/TopicLimits/perTurn`` topics. It then serves its sockets before it continues.
@@ -65,8 +65,8 @@ final class TopicWorker {
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
     }
 
-    /// Whether a job affects only topics that the client has named explicitly. Such a job need not wait for the next
-    /// iteration of the event loop.
+    /// Whether a job affects only topics that the client has named without wildcards. Such a job is cheap, so it may
+    /// run even after the event loop has reached its work limit for this iteration.
     private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
         switch job {
         case .start(let id, _), .activate(let id): context.subscriptions[task: id]?.filter.exact != nil
@@ -115,7 +115,8 @@ final class TopicWorker {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .startPostponed:
-            // Check the limit again: the session may have gained more `pendingStarts` while this job was in the queue.
+            // A session may hold only a limited number of start positions. Check that limit again, because the session
+            // may have reached it while this job was in the queue.
             let isFull = subscriptionLifecycle.holdsTooManyStarts(sessionIndex)
             guard let id = topicWork.popPostponed(of: context.sessions[sessionIndex].connection, if: !isFull),
                 let filter = context.subscriptions[task: id]?.filter
@@ -145,8 +146,9 @@ final class TopicWorker {
         }
         // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
-        // If the session already has too many pending start positions, postpone the search for matching topics. Check
-        // this only before the first step (`last` is nil). A search that has begun always runs to the end.
+        // The search for matching topics stores a start position for each topic. Postpone the search if the session
+        // already holds too many such positions, or if one of its earlier searches is postponed. Only a search that has
+        // not begun (`last` is nil) can be postponed.
         if last == nil,
             subscriptionLifecycle.holdsTooManyStarts(sessionIndex) || topicWork.hasPostponed(task.connection)
         {
@@ -251,8 +253,8 @@ final class TopicWorker {
             &turn)
     }
 
-    /// Starts to deliver the messages of one topic that matches a wildcard subscription. Delivery must wait until the
-    /// node has replied to the subscribe request.
+    /// Starts to deliver one topic's messages to a wildcard subscription. Call this only after the node has replied to
+    /// the subscribe request.
     private func release(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard feeds.reader(sessionIndex, topic)?.isHeld == true else {
             return subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
@@ -339,9 +341,9 @@ final class TopicWorker {
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                // Keep a subscription that the client requested after it sent `unsubscribe`. But if the subscription is
-                // for a responder or a group member, cancel it anyway: `unsubscribe` may make the other nodes forget
-                // that subscription.
+                // A subscription that was requested after this `unsubscribe` normally stays. Subscriptions of
+                // responders and group members are the exception. They are cancelled too, because this `unsubscribe`
+                // could make the other nodes forget them.
                 if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
                     continue
                 }
@@ -389,8 +391,8 @@ final class TopicWorker {
                 context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // Add 1 for the read that is queued below. The read is counted separately from the task, because it stays
-            // in the queue even if the task is cancelled.
+            // The read that is queued below also counts towards the session's limit. It needs its own count, because it
+            // stays in the queue even if the task is cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))
@@ -399,11 +401,11 @@ final class TopicWorker {
         return found
     }
 
-    /// Delivers the pending messages of the given topics. A subscriber that is added afterwards then receives only
-    /// newer messages.
+    /// Delivers the pending messages of the given topics to their current subscribers. Call this before adding a
+    /// subscriber that should get only new messages.
     ///
-    /// If too many messages are pending, some stay undelivered, and the new subscriber receives those too. They were
-    /// published while its request was waiting.
+    /// If too many messages are pending, this method delivers only some of them. The new subscriber then gets the rest
+    /// too. That is acceptable, because they were published after its request arrived.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     private func advanceToHeads(_ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn) -> [TopicIndex]
@@ -454,7 +456,8 @@ final class TopicWorker {
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 
-    /// Starts a queued read of the log. The read finds a subscription's start position in one topic.
+    /// Starts to look up in the log where a subscription begins in one topic. Called when the lookup has reached the
+    /// front of its queue.
     func readStart(
         _ start: ReadStart, of task: SubscribeTask.ID, in name: TopicName, generation: UInt32,
         _ sessionIndex: SessionIndex, _ turn: inout Turn

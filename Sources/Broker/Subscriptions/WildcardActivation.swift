@@ -8,16 +8,18 @@ import Model
 /// 3. The shard starts to deliver the messages, one topic after another.
 struct WildcardActivation {
     let task: SubscribeTask
-    /// The presence options of the subscription that this one replaces.
+    /// If the client was already subscribed to this wildcard, the presence options of that earlier subscription.
     let presenceBefore: Command.PresenceOptions
     /// The last topic name that was compared with the wildcard. The search continues after this name.
     var last: TopicName?
     /// The topics found so far for the wildcard, ordered by name. Topics that were created during the search can be out
     /// of order. Some topics may have been deleted since they were found.
     private(set) var topics: [TopicIndex] = []
-    /// The topics in `topics` that the session still follows. This set is emptied when the subscribe reply is sent.
+    /// A set of the topics found so far, without those that the session has stopped following. It is emptied when the
+    /// subscribe reply is sent.
     private var gathered: Set<TopicIndex> = []
-    /// The number of entries in `topics` whose delivery has started; nil until the subscribe reply is sent.
+    /// How many of the topics in `topics` have started to deliver messages to the session. Nil until the subscribe
+    /// reply is sent.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {

@@ -1,23 +1,26 @@
 /// Limits the wildcard filters of each user on one event loop. The limits count *shapes*: filters have the same shape
 /// if their wildcards are in the same positions (``SessionWildcards``).
 ///
-/// Whenever a topic is created or changed, the loop must find and visit every matching subscription. A per-connection
-/// limit would not bound that work, because a user can open many connections.
+/// Whenever a topic is created or changed, the loop must visit every matching subscription. The limits bound that work.
+/// They apply to users rather than connections, because one user can open many connections.
 struct WildcardQuotas {
-    /// The maximum total number of levels in all the different shapes (arrangements of wildcards) of one user. Shapes
-    /// with up to ``ConsumerLimits/shallowLevels`` levels are not counted. Without this limit, matching a topic against
-    /// the user's filters could take too long.
+    /// Limits the long wildcard filters of one user, so that matching a topic against them stays fast.
+    ///
+    /// Only filters with more than ``ConsumerLimits/shallowLevels`` levels count. Their numbers of levels are added up,
+    /// and the sum must not exceed this limit. Filters with wildcards in the same positions count only once.
     static let deepLevelsPerUser = 2_048
-    /// Each session may use this many shapes (arrangements of wildcards). Any further shapes count towards
-    /// ``extraShapesPerUser``.
+    /// How many filter shapes a session may use before they count towards ``extraShapesPerUser``. Two filters have the
+    /// same shape if their wildcards are in the same positions.
     static let freeShapesPerSession = 16
-    /// The maximum number of shapes (arrangements of wildcards) in all sessions of one user. The first
-    /// ``freeShapesPerSession`` shapes of each session are not counted. This limits the number of subscriptions that
-    /// can match one topic.
+    /// The maximum number of filter shapes in all sessions of one user. Two filters have the same shape if their
+    /// wildcards are in the same positions. The first ``freeShapesPerSession`` shapes of each session are not counted.
+    ///
+    /// A topic can match only one filter of each shape. So fewer shapes mean fewer matching subscriptions.
     static let extraShapesPerUser = 1_024
 
     private struct Usage {
-        /// For each shape with more than ``ConsumerLimits/shallowLevels`` levels, the number of sessions that use it.
+        /// How many of the user's sessions use each deep shape. A shape is an arrangement of wildcards in a filter. It
+        /// is deep if it has more than ``ConsumerLimits/shallowLevels`` levels.
         var deepShapes: [String: Int] = [:]
         var deepLevels = 0
         var extraShapes = 0
@@ -45,8 +48,8 @@ struct WildcardQuotas {
                 + "\(ConsumerLimits.shallowLevels) levels: use fewer levels")
     }
 
-    /// Counts a shape (an arrangement of wildcards) that a session has just started to use. `others` is how many shapes
-    /// the session already had.
+    /// Updates the user's quota when a session starts to use a new shape. A shape is the arrangement of wildcards in a
+    /// filter. `others` is how many shapes the session already had.
     mutating func insert(_ shape: String, besides others: Int, for user: String) {
         var usage = users.removeValue(forKey: user) ?? Usage()
         if others >= Self.freeShapesPerSession { usage.extraShapes += 1 }

@@ -16,7 +16,7 @@ final class RowDeleter {
     /// Whether publishes to a table must wait for a row deletion to finish.
     func isBlocking(_ table: TopicName) -> Bool { rowDeletions.isBlocking(table) }
 
-    /// Whether a table accepts no more publishes for now.
+    /// Whether a table must refuse new publishes, because too many are already waiting for a row deletion to finish.
     func isFull(_ table: TopicName) -> Bool { rowDeletions.isFull(table) }
 
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }

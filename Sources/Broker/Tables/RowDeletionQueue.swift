@@ -1,9 +1,9 @@
 import Model
 
-/// The publish requests for one table that are waiting for a row deletion. The delete event must include the row's last
-/// value, so a deletion first has to read the row from the log.
+/// Holds back the publish requests for one table while a row is being deleted.
 ///
-/// Later requests for the table wait behind the deletion, so that all are sequenced in the order of their arrival.
+/// A deletion takes time: its event must include the row's last value, which first has to be read from the log. Later
+/// requests wait behind the deletion, so that all requests are sequenced in the order of their arrival.
 struct RowDeletionQueue {
     private struct Item {
         var draft: Draft
@@ -40,8 +40,8 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// The queue index and row key of each deletion whose row can now be read from the log. A deletion must wait while
-    /// an earlier item in the queue has the same key.
+    /// The deletions that can now start to read their rows from the log, each with its queue index and row key. A
+    /// deletion is left out if an earlier item in the queue has the same key.
     var readable: [(index: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { index, item in

@@ -1,10 +1,12 @@
 import Model
 
-/// While a row is being deleted, delays the messages that are published to its table. The delete event includes the
-/// row's last value, so the node must first read the row from the log.
+/// Delays the publishes to a table while one of its rows is being deleted.
+///
+/// A deletion takes time: the delete event includes the row's last value, and the node must read that value from the
+/// log. Later publishes wait, so that they do not overtake the deletion.
 package struct RowDeletions {
     private let readBytes: Int
-    /// A table has a queue only while a publish is waiting.
+    /// The delayed publishes of each table. A table has an entry only while a publish is waiting.
     private var queues: [TopicName: RowDeletionQueue] = [:]
 
     /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
@@ -34,9 +36,11 @@ package struct RowDeletions {
         }
     }
 
-    /// Called when the last value of a row has been read, so that the row can be deleted. Returns the queued writes
-    /// that can now proceed. If the row was not found or the read failed, the row is still deleted, but the delete
-    /// event lacks the last value.
+    /// Continues the deletion of a row. The node first reads the row, so that the delete event can include the old
+    /// value. This method handles the result of that read. If the read failed or found no row, the deletion goes ahead
+    /// without the old value.
+    ///
+    /// - Returns: the queued writes that can now proceed.
     package mutating func rowRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName, _ sessions: inout Sessions
     ) -> PublishBatch {
@@ -56,11 +60,11 @@ package struct RowDeletions {
         return batch
     }
 
-    /// Refuses the publishes that are queued for a table. Called when the table is deleted. Also called when two nodes
-    /// have created the same topic name at the same time, and the other node's topic replaces the table.
+    /// Refuses the publish requests that are queued for a table that no longer exists. Either the table was deleted, or
+    /// it was replaced by a topic that another node created with the same name at the same time.
     ///
-    /// The publishes must not go to a new topic with the same name, because the wrong users could read them there. The
-    /// new topic may have other permissions. It may also be a stream, which has no access control for single rows.
+    /// The queued rows must not go to a new topic with the same name, because the wrong users could read them there.
+    /// The new topic may have other permissions. It may also be a stream, which has no access control for single rows.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)

@@ -1,11 +1,11 @@
 import JSON
 import Model
 
-/// A publish to a table, interpreted as a row with a key and a value.
+/// A message that a client publishes to a table, interpreted as a row with a key and a value.
 ///
-/// The key is the `key` of the publish, or else the `id` in the message. The value is normally the whole message. But
-/// if the message has the form `{"type", "id", "attributes"}`, which clients of the Daptin server use, the value is
-/// `attributes`. Publishing `null` deletes the row.
+/// The row's key is the `key` in the client's request. If the request has none, the message's `id` field is used. The
+/// row's value is normally the whole message. But clients of the Daptin server send messages of the form `{"type",
+/// "id", "attributes"}`. For these, the value is `attributes`. Publishing `null` deletes the row.
 struct RowMessage {
     let key: String
     let payload: [UInt8]
@@ -33,8 +33,8 @@ struct RowMessage {
         }
         let isObject = view.kind == .object
         let id = isObject ? view["id"].flatMap(Self.identifier) : nil
-        // Never unwrap "attributes" from a row that comes from a database. There, "type", "id" and "attributes" may be
-        // ordinary column names.
+        // If the message has the form {"type", "id", "attributes"}, the row's value is just "attributes". This rule
+        // does not apply to a row from a database, whose columns may happen to have these names.
         let isWrapped =
             !publish.isFromDatabase && isObject && id != nil && view["attributes"] != nil
             && view.members().allSatisfy {

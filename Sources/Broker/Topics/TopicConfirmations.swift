@@ -22,11 +22,12 @@ struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.
     private var waiting: [Write] = []
-    /// For each connection and topic, the latest write that has not been answered yet. A client may overwrite its own
-    /// earlier write, and that must not be reported as a conflict.
+    /// For each connection and topic, the latest write that has not been answered yet. It is used to tell who has
+    /// overwritten an earlier write. If the same client did, that is not a conflict.
     private var latest: [Key: Write] = [:]
-    /// For each connection and topic, the local sequence number of the last write that another client has overwritten.
-    /// The connection's earlier writes to that topic count as overwritten too.
+    /// Remembers which writes to a topic's definition were overwritten by another client. For each connection and
+    /// topic, the value is a local sequence number. All of the connection's writes up to that number count as
+    /// overwritten.
     private var overriddenThrough: [Key: UInt64] = [:]
     /// The peers that recently failed to confirm writes in time. The value says when this node may ask the peer again.
     private var lagging: [NodeID: MonotonicTime] = [:]
@@ -38,7 +39,7 @@ struct TopicConfirmations {
     /// After a peer has timed out, writes do not wait for that peer for this long. Otherwise a peer with a full disk
     /// would delay every write.
     private static let laggingTime = Duration.seconds(10)
-    /// The time between two probes. It doubles with each probe.
+    /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
 
     /// A write to the registry, and the request that waits for it.
@@ -47,8 +48,8 @@ struct TopicConfirmations {
         let topic: TopicWrite
         let connection: ConnectionID
         let reference: RequestReference
-        /// Whether the write may take rights away from someone. True only if the new permissions do not let everybody
-        /// read the topic.
+        /// Whether this change to the topic may take rights away from someone. Always false if everybody can still read
+        /// the topic afterwards.
         let removesRights: Bool
         /// Whether a reachable peer failed to confirm the write before the timeout.
         var isInDoubt = false
@@ -60,7 +61,8 @@ struct TopicConfirmations {
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
 
-        /// Whether the topic's current definition, `actual`, still matches this write. Always true for a deletion.
+        /// Whether the topic still is as this `Write` left it. `actual` is the topic's current definition. Always true
+        /// if the `Write` deleted the topic.
         fileprivate func isInEffect(in actual: TopicDefinition?) -> Bool {
             if case .topicDestroyed = reply { return true }
             guard let actual else { return false }
@@ -76,19 +78,21 @@ struct TopicConfirmations {
     private struct Round {
         let id: RequestID
         let writes: [Write]
-        /// The position of this node's newest registry record at the start of this round of confirmations.
+        /// How far this node had written to the topic registry when the round began. The peers must confirm that they
+        /// have this node's registry records up to this position.
         let position: UInt64
         let start: MonotonicTime
         let restrictsAccess: Bool
-        /// The peers that this round is still waiting for. Each peer goes through two stages:
-        /// 1. The value is nil. The peer has not yet answered that it has this node's records up to `position`.
-        /// 2. The value is the peer's answer, which names the last registry record that the peer wrote. This node waits
-        ///    until it has received that record.
+        /// The peers that this round is still waiting for. A peer's value is nil until the peer answers that it has
+        /// this node's records up to `position`.
+        ///
+        /// The answer then becomes the value. It names the last registry record that the peer wrote. The peer stays in
+        /// the dictionary until this node has received that record.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether a confirmation is still missing. A peer with a full disk cannot answer, and is ignored. That is
-        /// safe, because such a peer cannot create topics or store messages either.
+        /// Whether this round must still wait for a peer. The round does not wait for an answer from a peer whose disk
+        /// is full. That is safe, because such a peer cannot create topics or store messages.
         func lacksConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }
@@ -97,9 +101,10 @@ struct TopicConfirmations {
     /// Whether no write is waiting for its confirmation.
     var isEmpty: Bool { latest.isEmpty }
 
-    /// Adds a write. The write waits for the next round, in which this node asks the peers to confirm its writes.
+    /// Queues a topic's creation, change or deletion. The peers are asked to confirm it in the next round of
+    /// confirmations.
     ///
-    /// - Parameter replaced: the topic's definition before the write; nil if the topic did not exist.
+    /// - Parameter replaced: the topic's previous definition; nil if the topic did not exist.
     mutating func append(_ write: Write, replacing replaced: TopicDefinition?, _ turn: inout Turn) {
         if let previous = latest[write.key], !previous.isInEffect(in: replaced) {
             overriddenThrough[write.key] = previous.topic.sequence
@@ -120,16 +125,17 @@ struct TopicConfirmations {
 
     /// Called when a probe (a request to confirm topic changes) did not reach its peer.
     ///
-    /// Normally this node keeps waiting for the peer, because the send queue may just have been full. It stops waiting
-    /// only if some node in the cluster is too old to understand probes.
+    /// If the cluster has a node that is too old to understand probes, this node stops waiting for the peer's answer.
+    /// Otherwise it keeps waiting, because the send queue may just have been full.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
         turn.schedule(.topicConfirmations, at: .zero)
     }
 
-    /// Starts or continues a round in which the peers confirm this node's topic changes. If the round ends, returns the
-    /// writes that belonged to it. Otherwise returns an empty array.
+    /// Starts or continues a confirmation round, in which the peers confirm this node's topic changes.
+    ///
+    /// - Returns: the changes that the round covered, if the round has now ended. Otherwise an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
@@ -175,8 +181,8 @@ struct TopicConfirmations {
             guard write.isInDoubt, write.restrictsAccess else { return nil }
             return write.removesRights ? .unconfirmedPermission(name) : .unconfirmedCreation(name)
         }
-        // Another client created the topic at the same time, and won. Report `topicExists`, because clients already
-        // expect this error when they create a topic. A retry would get the same error.
+        // Another client created the same topic at the same time, and its creation took effect. Report `topicExists`:
+        // clients already handle that error, and a retry would get it too.
         if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
         return .changedConcurrently(name)
     }
@@ -198,7 +204,7 @@ struct TopicConfirmations {
 }
 
 extension PermissionMask {
-    /// Whether the mask lets only certain users read the topic.
+    /// Whether these permissions restrict reading to certain users.
     var isPrivate: Bool { !guest.contains(.read) }
 }
 
@@ -211,13 +217,14 @@ extension TopicDefinition {
 }
 
 extension Refusal {
-    /// The error for a client whose change to a topic was overridden by someone else at the same time.
+    /// The error for a client that tried to change a topic while another client changed or deleted it.
     package static func changedConcurrently(_ name: TopicName) -> Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client that has created a private topic, if a peer does not confirm the creation in time.
-    /// Another user might have created a topic with the same name on that peer. So this node cannot promise that the
+    /// The error for a client that has created a private topic, when a peer is too slow to confirm the creation.
+    ///
+    /// The slow peer might already have another user's topic with the same name. So this node cannot promise that the
     /// topic is private.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
@@ -225,7 +232,7 @@ extension Refusal {
                 + "check the owner when the cluster has caught up")
     }
 
-    /// The error for a client whose change of permissions is in effect on this node, but perhaps not on a peer.
+    /// The error to send when this node has changed a topic's permissions, but a peer has not confirmed the change.
     package static func unconfirmedPermission(_ name: TopicName) -> Refusal {
         .unavailable(
             "the permission of topic \"\(name)\" was changed, but a slow node may still apply the old one: "
@@ -233,17 +240,17 @@ extension Refusal {
     }
 }
 
-/// Asks a peer whether it has the sender's registry records up to a position.
+/// Asks a peer whether it has received this node's changes to the topic registry, up to the record at `position`.
 package struct RegistryProbe: Equatable, Sendable {
     let id: RequestID
     let peer: NodeID
     let position: UInt64
 
-    /// Builds the answer to this probe. The peer that received the probe calls this method with its own `ledger`.
+    /// Builds the answer that says whether the peer has the sender's registry records. This method runs on the peer, so
+    /// `ledger` is the peer's ledger.
     func answer(from ledger: any Ledger) -> RegistryProgress {
-        // The order matters. First check whether the sender's records have arrived. Only then look up the position of
-        // this node's own last registry record. That position then covers everything that this node wrote to the
-        // registry before it caught up.
+        // The order matters: compute `isCaughtUp` before reading this node's own registry position. The position in the
+        // answer then includes every registry record that this node wrote before it caught up.
         let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
             probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,
@@ -254,7 +261,7 @@ package struct RegistryProbe: Equatable, Sendable {
 /// A peer's answer to a ``RegistryProbe``.
 package struct RegistryProgress: Equatable, Sendable {
     let probe: RegistryProbe
-    /// Whether the peer has the records that the probe asks about.
+    /// Whether the answering peer has the asking node's registry records, up to the position given in `probe`.
     let isCaughtUp: Bool
     let origin: Origin
     /// The position of the last registry record that the peer itself wrote.

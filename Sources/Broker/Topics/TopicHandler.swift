@@ -31,7 +31,8 @@ final class TopicHandler {
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = context.access.reservation(of: create.name, for: session.principal)
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
-        // A topic that an admin creates gets all of the admin's groups, even if another user will own the topic.
+        // Choose the user groups for the topic's permissions. If the creator is an admin, use all groups that the admin
+        // belongs to, even if another user will own the topic.
         let groups = session.principal.groups(
             forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
@@ -100,9 +101,9 @@ final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
-        // Some protocols have separate access rules, and grant rights to a client themselves (delegated rights). Such a
-        // client could create topics with any name, until the cluster reaches its topic limit. So only half of that
-        // limit applies to this client.
+        // In some protocols, the protocol handler grants rights to a client (delegated rights). Such a client could
+        // create topics until nobody else can create any. To prevent that, refuse this client once the cluster has
+        // reached half of its topic limit.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -177,9 +178,9 @@ final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // A change that removes rights fails unless every reachable peer confirms it. The client may then retry. By
-        // that time, this node already has the new permissions, so the retry seems to change nothing. But the retry
-        // needs the confirmations too. So setting the same private permissions again also counts as removing rights.
+        // Setting the same private permissions again also counts as removing rights. This is needed for retries. A
+        // request that removes rights fails unless every reachable peer confirms it, but this node keeps the new
+        // permissions. A retry then changes nothing on this node, yet must still wait for the peers to confirm.
         let old = definition.settings.permission
         let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
@@ -260,8 +261,8 @@ final class TopicHandler {
         if !context.access.isAdmin(principal), defaultOwner != principal.user,
             let refusal = refusalOfCreatingForOther(create, preview, principal)
         {
-            // Some clients always try to create their topic, and expect `topicExists` if it is already there. Send that
-            // error only to clients that may read or write the topic, because it reveals that the topic exists.
+            // Some clients always try to create their topic, and expect the error `topicExists` if it is already there.
+            // But that error reveals the topic. So a client gets it only if the client may read or write the topic.
             guard let existing = context.topics[create.name]?.definition else { return refusal }
             let mayUse = [AccessAction.read, .write].contains {
                 context.access.refusal(of: $0, on: create.name, existing, for: principal) == nil
@@ -289,10 +290,10 @@ final class TopicHandler {
         return nil
     }
 
-    /// Checks a request to create a topic that the configuration reserves for another user.
+    /// Checks a request to create a topic that, according to the configuration, will belong to another user.
     ///
-    /// The client may only create the topic that it would also get by publishing to that name. So the client needs
-    /// permission to publish, and the topic must be a stream with the configured settings.
+    /// The client needs permission to publish to the topic. It may not choose any settings: the topic must be a stream
+    /// with the configured settings.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {
@@ -306,12 +307,15 @@ final class TopicHandler {
         return context.access.refusal(of: .write, on: create.name, preview, for: principal)
     }
 
-    /// Returns a refusal if the cluster has no room for another topic; otherwise nil. Once the cluster has `limit`
-    /// topics, a new topic is allowed only for admins, and for owners who have few topics.
+    /// Returns a refusal if the cluster has no room for another topic; otherwise nil.
+    ///
+    /// Once the cluster has `limit` topics, new topics must fit into a reserve. Admins may use the reserve. Other users
+    /// may use it only if they own few topics.
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         let count = topicCount
         guard count >= limit else { return nil }
-        // This loop may not have heard of the newest topics yet. To be safe, count them all as topics of `owner`.
+        // The node may have new topics that this loop has not heard of yet. To be safe, assume that they belong to
+        // `owner`.
         let unknown = count - context.topics.count
         let own = context.access.isAdmin(principal) ? 0 : context.topics.countsOfOwners[owner, default: 0] + unknown
         let extra = reserve(beyond: context.settings.topics.limit, forUserWith: own)
@@ -319,8 +323,8 @@ final class TopicHandler {
         return tooManyTopics
     }
 
-    /// The number of topics that count towards the limits. This loop may not know the newest topics yet, so the
-    /// ledger's count is used if it is higher.
+    /// The number of topics that count towards the limits. This is the higher of two counts: this event loop's and the
+    /// node's (`ledger.topicCount`). They can differ because the loop learns of topic changes later.
     private var topicCount: Int { max(context.topics.count, context.ledger.topicCount) }
 
     private var tooManyTopics: Refusal {
@@ -376,7 +380,7 @@ final class TopicHandler {
         context.deliverPending(&turn)
     }
 
-    /// Answers the requests whose writes the peers have confirmed.
+    /// Sends the replies to clients whose topic changes were waiting for the other nodes to confirm them.
     func confirmTopicWrites(_ turn: inout Turn) {
         let confirmed = context.topics.confirmations.advance(
             on: context.location.loop, context.peers, context.ledger, &turn)

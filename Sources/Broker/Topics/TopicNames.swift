@@ -52,7 +52,7 @@ struct TopicNames {
         }
     }
 
-    /// One page of a sorted list of the names that match a filter.
+    /// One page of the topic names that match a filter, in sorted order.
     struct Portion {
         var names: [TopicName] = []
         /// How many names were checked.
@@ -61,13 +61,13 @@ struct TopicNames {
         var last: TopicName?
     }
 
-    /// Returns the next page of names that match a filter, in order. For a filter such as `a/b/+`, only the names under
-    /// `a/b` are scanned.
+    /// Returns the next page of topic names that match a filter, in sorted order. For a filter such as `a/b/+`, only
+    /// the names under `a/b` are checked.
     ///
     /// - Parameters:
     ///   - filter: nil for all names.
-    ///   - last: where the previous page ended; nil for the first page.
-    ///   - limit: how many names to check.
+    ///   - last: the name at which the previous page ended; nil for the first page.
+    ///   - limit: the maximum number of names to check. Names that do not match count too.
     func matching(_ filter: TopicFilter?, after last: TopicName? = nil, limit: Int) -> Portion {
         var portion = Portion()
         let parent = filter?.literalParent
@@ -79,9 +79,9 @@ struct TopicNames {
                 return false
             }
         }
-        // For the filter "a/#", start the search just before "a/" in sort order. Swift normalizes Unicode when it
-        // compares strings, so a name that begins with "a/" can sort before "a/" itself. A search from "a/" would miss
-        // that name.
+        // For the filter "a/#", the search cannot start at "a/". Swift normalizes Unicode when it compares strings, so
+        // some names that begin with "a/" sort lower than "a/" itself. Start slightly earlier, at "a." followed by the
+        // highest code point.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

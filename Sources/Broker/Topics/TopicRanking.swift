@@ -29,8 +29,8 @@ package struct TopicRanking: Sendable {
         self.limit = limit
     }
 
-    /// Records each topic's current message count, from which its rate is computed later. A topic without such a count
-    /// has a rate of 0.
+    /// Records how many messages have been published to each topic so far. The ranking later compares against this
+    /// baseline to compute the topic's rate. A topic without a baseline has a rate of 0.
     package mutating func addBaselines(_ topics: [TopicDescription], at now: MonotonicTime) {
         for topic in topics { baselines[topic.definition.name] = (Self.published(to: topic), now) }
     }

@@ -39,8 +39,8 @@ package struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Partitions that the cursor marks as completely
-    /// read are not compared.
+    /// Whether this loop has delivered every message up to `cursor`. The check skips a partition if the cursor says
+    /// that it has been read to the end.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
@@ -48,8 +48,9 @@ package struct TopicState {
     /// Whether nothing on this loop needs the topic's messages.
     var isUnread: Bool { audience == nil && !isNumbered && !holdsGroups && !holdsConsumers }
 
-    /// Marks a message as delivered if nothing on this loop needs it. Returns false if the message must be processed
-    /// normally.
+    /// Skips a message if nothing on this event loop needs it. A skipped message counts as delivered.
+    ///
+    /// - Returns: true if the message was skipped; false if the caller must process it.
     mutating func skipIfUnread(_ message: Message, in partition: Partition, sequence: UInt64) -> Bool {
         guard isUnread, message.row == nil, message.generation == definition.generation,
             message.offset > delivered[partition]
@@ -83,8 +84,8 @@ extension TopicState {
         }
     }
 
-    /// Use this property to change `audience`. It allocates the storage on demand, and frees the storage when no
-    /// readers are left.
+    /// A writable view of `audience`. Make all changes through this property: it allocates `audience` when needed, and
+    /// frees it when the topic has no readers left.
     private var editedAudience: Audience {
         get { audience?.value ?? Audience() }
         _modify {
@@ -105,8 +106,8 @@ extension TopicState {
         set { editedAudience.listedCount = newValue }
     }
 
-    /// The live subscribers that may not get every message, for example because they have filters. The shard checks
-    /// each message for each of them.
+    /// The live subscribers that get only some messages, for example because they have filters. For each of these
+    /// subscribers, the shard decides message by message.
     var selective: ConnectionList {
         get { audience?.value.selective ?? ConnectionList() }
         _modify { yield &editedAudience.selective }
@@ -114,8 +115,8 @@ extension TopicState {
 
     var hasSelective: Bool { audience?.value.selective.isEmpty == false }
 
-    /// The offsets of messages that this loop skipped, such as duplicates. The subscribers in `list` have not been told
-    /// about these offsets yet.
+    /// The offsets of messages that this event loop did not deliver, for example because they were duplicates. The loop
+    /// still has to report these offsets to the subscribers in `list`.
     var silent: Cursor {
         get { audience?.value.silent ?? Cursor() }
         _modify { yield &editedAudience.silent }
@@ -123,7 +124,8 @@ extension TopicState {
 
     var hasSilent: Bool { audience?.value.silent.isEmpty == false }
 
-    /// The most recent messages. They are kept only while someone reads from the log.
+    /// The topic's most recent messages. They are kept only while a session, a consumer or a queue group is catching up
+    /// from the log.
     var recent: CatchUpBuffer { audience?.value.recent ?? CatchUpBuffer() }
 
     mutating func addReader(after sequence: UInt64) { editedAudience.recent.addReader(after: sequence) }
@@ -150,7 +152,7 @@ extension TopicState {
     /// The sessions that follow the topic, in order.
     var followerSessions: [SessionIndex] { followers.sorted() }
 
-    /// The sessions that follow the topic and meet a condition, in order.
+    /// The sessions that follow the topic and pass `isIncluded`, sorted by session index.
     func followers(where isIncluded: (SessionIndex) -> Bool) -> [SessionIndex] { followers.filter(isIncluded).sorted() }
 
     /// Returns at most `limit` of the sessions that follow the topic.

@@ -20,8 +20,8 @@ package struct Topics {
     private var followed: Set<TopicIndex> = []
     /// The topics whose catch-up buffers may hold messages.
     private var buffered: Set<TopicIndex> = []
-    /// An upper bound for the total size of the catch-up buffers, in bytes. It can be too high, because it is not
-    /// reduced when a reader leaves.
+    /// An estimate of the total size of the catch-up buffers, in bytes. It is never too low. It can be too high,
+    /// because it is not reduced when a reader leaves.
     private var bufferedBytes = 0
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
@@ -47,8 +47,9 @@ package struct Topics {
     /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the whole struct.
     mutating func indexWithoutCopying(of name: TopicName) -> TopicIndex? { index(of: name) }
 
-    /// Skips messages that have no reader on this loop, and marks them as delivered. Skipping is several times faster
-    /// than normal delivery. Starts at the index `start`, and stops at the first record that needs normal delivery.
+    /// Goes through the batch from the index `start`, and skips the messages that have no reader on this event loop.
+    /// They count as delivered. Stops at the first record that needs normal delivery, which is several times slower
+    /// than skipping.
     ///
     /// - Returns: the index of that record, or the end of the batch.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int, through last: UInt64) -> Int {
@@ -91,7 +92,7 @@ package struct Topics {
         if self[topic].followerCount == 0 { followed.remove(topic) }
     }
 
-    /// Adds a topic. Its messages up to `heads` count as already delivered.
+    /// Adds a topic. `heads` is a cursor: the topic's messages up to that cursor count as already delivered.
     @discardableResult
     package mutating func insert(_ definition: TopicDefinition, heads: Cursor) -> TopicIndex {
         precondition(index(of: definition.name) == nil, "a topic is added once")
@@ -168,8 +169,9 @@ package struct Topics {
 
     /// Adds a message to the topic's catch-up buffer, if anyone is reading the topic from the log.
     ///
-    /// If the buffers of all topics together exceed their limit, they are all emptied. This frees the memory held for
-    /// stalled readers. Active readers can still catch up, because the buffers of busy topics refill quickly.
+    /// There is a limit on the total size of all topics' buffers. If the total exceeds it, this method empties every
+    /// buffer, so that stalled readers cannot tie up memory. Active readers can still catch up, because the buffers of
+    /// busy topics refill quickly.
     mutating func appendToRecent(_ item: Sequenced, of topic: TopicIndex, within settings: ShardSettings) {
         guard self[topic].hasReaders else { return }
         bufferedBytes += self[topic].appendToRecent(item, within: settings)
@@ -179,10 +181,11 @@ package struct Topics {
         (buffered, bufferedBytes) = ([], 0)
     }
 
-    /// Returns the definition that decides who may read a topic. Normally, this is the topic's own.
+    /// Returns the topic definition that decides who may read a topic. Normally, this is the topic's own definition.
     ///
-    /// A dead-letter topic uses the current definition of its source topic, so that permission changes apply to both.
-    /// If the source was deleted or recreated, only the owner may read the dead letters.
+    /// A dead-letter topic holds the failed messages of another topic, its source. It uses the source's current
+    /// definition, so that permission changes apply to both topics. If the source was deleted or recreated, only the
+    /// owner of the dead-letter topic may read the failed messages.
     func readDefinition(of state: TopicState) -> TopicDefinition {
         let own = state.definition
         guard let name = state.name.deadLetterSource else { return own }

@@ -15,7 +15,8 @@ package struct Envelope: Equatable, Sendable {
     package let returnPolicy: ReturnPolicy
     /// The minimum wire format version that the receiver needs to decode the content.
     package let needs: UInt8
-    /// Whether the message may use the room that ``ReplicationSettings/reservedPeerMessageBytes`` sets aside.
+    /// Whether the message may use the extra queue space that is kept for revoking rights. See
+    /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
 
     package init(

@@ -6,8 +6,8 @@ package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// The filter changes that at least one reachable member has not confirmed yet, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// For each peer, the newest version of this node's subscription list that the peer has confirmed. The entry
-    /// survives a restart of the peer.
+    /// For each peer, the newest version of this node's subscription list that the peer has confirmed. This node
+    /// remembers the version even if the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
     /// The filters that were added and removed since an older version.
@@ -25,9 +25,10 @@ package struct InterestAnnouncements {
     /// The filters, sorted.
     package var filters: [TopicFilter] { local.filters }
 
-    /// Applies the filter changes that event loops have reported. Each change then waits until the peers confirm it.
+    /// Adds and removes subscribed filters, as reported by the event loops. Keeps track of each change until the peers
+    /// have confirmed it.
     ///
-    /// - Returns: the difference to announce to peers; nil if there is none.
+    /// - Returns: the added and removed filters to announce to the peers; nil if there are none.
     package mutating func apply(_ changes: [InterestChange]) -> Difference? {
         var difference = Difference(base: local.version)
         for request in changes {
@@ -46,8 +47,8 @@ package struct InterestAnnouncements {
     /// Whether any change is still unconfirmed.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Records that a peer has confirmed this node's list of subscribed filters, up to `version`. The peer now forwards
-    /// the matching messages.
+    /// Notes that a peer now knows which topic filters this node subscribes to, and forwards the matching messages.
+    /// `version` is the version of the filter list that the peer has confirmed.
     package mutating func confirmed(_ version: UInt64, by peer: NodeID) {
         forwarding[peer] = max(forwarding[peer] ?? 0, version)
     }

@@ -8,13 +8,14 @@ struct LocalInterest {
     private var since = FilterTree<UInt64>()
     /// Every node starts with no filters. This is the version of that empty set.
     static let emptyVersion: UInt64 = 1
-    /// Incremented with each change of the set.
+    /// The version of the set of filters. It increases each time the set changes.
     private(set) var version = emptyVersion
 
     /// The filters, sorted.
     var filters: [TopicFilter] { counts.keys.sorted() }
 
-    /// Updates the filters' reference counts. Returns the filters that were added to the set and removed from it.
+    /// Increments the reference count of each filter in `added`, and decrements it for each in `removed`. Returns the
+    /// filters that have come into use, and those that are no longer used.
     mutating func change(added: [TopicFilter], removed: [TopicFilter]) -> (added: [TopicFilter], removed: [TopicFilter])
     {
         var gained: [TopicFilter] = []
@@ -37,8 +38,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Finds the oldest filter that matches `topic`, and returns the version in which that filter was added. Returns
-    /// nil if no filter matches.
+    /// Finds the oldest filter that matches `topic`. Returns the version number that the set of filters got when that
+    /// filter was added, or nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

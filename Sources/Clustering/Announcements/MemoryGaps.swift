@@ -23,8 +23,8 @@ package struct MemoryGaps {
     ///
     /// - Parameters:
     ///   - record: the record that arrived too early and so revealed the gap, if any. It is buffered.
-    ///   - run: the process that is now running on the publishing node. If the partition belongs to a different
-    ///     process, this method does nothing.
+    ///   - run: the current process of the publishing node. The method does nothing unless this process wrote the
+    ///     partition.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -61,10 +61,12 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Finishes fetching a partition's missing messages. Call it when `node` has sent all the messages that it still
-    /// has. Buffered records that are now in order are passed to the ledger.
+    /// Call this method when `node` has finished sending the missing messages of a partition. Newer messages may have
+    /// been buffered while the older ones were missing. If the gap is now closed, this method passes the buffered
+    /// messages to the ledger.
     ///
-    /// - Returns: whether the partition had a gap. If it did, the caller can start to fetch the next partition.
+    /// - Returns: false if no messages of this partition were known to be missing. After true, the caller can start to
+    ///   fetch the next partition.
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
         -> Bool
     {
@@ -89,8 +91,10 @@ package struct MemoryGaps {
         return true
     }
 
-    /// Chooses the next partition to fetch from `node`. Returns that partition, and the offset after which the fetch
-    /// starts. Returns nil if a fetch is already running, or if there is nothing to fetch.
+    /// Starts to fetch missing messages from `node`, unless a fetch is already running.
+    ///
+    /// - Returns: the partition to ask for, and the offset after which messages are missing. Nil if no fetch was
+    ///   started.
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {
@@ -101,13 +105,13 @@ package struct MemoryGaps {
     /// longer arrive, for example because `node` has restarted.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
-    /// Checks the gaps in the messages from one node:
+    /// Checks the gaps in the messages from the peer `node`:
     ///
     /// - Removes the gaps that are filled.
-    /// - Abandons the gaps that have timed out, or that the node can no longer fill.
-    /// - Gaps are fetched one at a time. If the current fetch takes too long, moves on to the next gap.
+    /// - Abandons the gaps that have timed out, or that the peer can no longer fill.
+    /// - Moves on to the next gap if the current fetch takes too long. Only one gap is fetched at a time.
     ///
-    /// - Parameter run: the node's current process; nil if the node is unreachable.
+    /// - Parameter run: the peer's current process; nil if the peer is unreachable.
     /// - Returns: how many gaps were abandoned.
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
         guard let queue = origins[node]?.queue else { return 0 }

@@ -9,7 +9,8 @@ struct OriginGaps {
     private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0
-    /// When the first partition in `queue` was requested from the node; nil if it has not been requested yet.
+    /// When this node asked the peer for the missing messages of the first partition in `queue`; nil if it has not
+    /// asked yet.
     var requestedAt: MonotonicTime?
 
     /// The range of messages missing from a partition. It starts after this node's last offset and ends at

@@ -1,14 +1,14 @@
 import Model
 
-/// Tracks which clients are present or typing in each topic. Each node announces its own clients, and a peer's
-/// announcements are kept while that peer is considered alive.
+/// Tracks which clients are present or typing in each topic. Each node announces its own clients. This node keeps a
+/// peer's announcements as long as it considers the peer alive.
 ///
-/// Suppose that a topic is made private, and then a client joins it. A peer may hear about the client first, because
-/// announcements travel separately from topic changes. That peer would still treat the topic as public, and could
-/// reveal who is in it. To prevent this, each entry for a member or typing user carries the ``TopicVersion`` that the
-/// sender knew. The receiver holds the entry back until it knows that version too.
+/// Announcements travel separately from topic changes, and can overtake them. Suppose that a topic is made private, and
+/// then a client joins it. A peer that hears about the client first would still treat the topic as public, and could
+/// reveal who is in it. To prevent this, the sender includes the ``TopicVersion`` that it knows when it announces a
+/// client. The receiver holds the announcement back until it knows that version too.
 ///
-/// Deleting a topic removes its entries.
+/// Deleting a topic removes its announcements.
 package struct PresenceAnnouncements {
     /// Returns the registry's entry for a topic name; nil if no topic has had this name.
     package typealias TopicLookup = (TopicName) -> TopicEntry?
@@ -17,8 +17,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// The event loops that are waiting until all reachable nodes have received their presence changes. Each loop waits
-    /// for a `version` of this node's presence set. The lowest version comes first.
+    /// The presence changes that some reachable node has not received yet, and the event loop that waits for each.
+    /// `version` is the version of this node's presence set that includes the change. Sorted by `version`.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -29,7 +29,7 @@ package struct PresenceAnnouncements {
     /// A counter that increases whenever the presence of this node's clients changes.
     package var version: UInt64 { local.version }
 
-    /// Applies presence changes of this node's clients.
+    /// Updates the presence set when this node's clients join, leave or change their state.
     package mutating func announce(_ changes: [PresenceChange], topics: TopicLookup) -> [PresenceShift] {
         changes.compactMap { announced in
             let change = announced.withTopicVersion(topics)
@@ -69,8 +69,10 @@ package struct PresenceAnnouncements {
     /// Whether an event loop is waiting to hear that all reachable members have received its presence changes.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Call this when every reachable member has received `version`. Removes and returns the event loops that were
-    /// waiting for that version or an earlier one.
+    /// Removes and returns the event loops that were waiting for presence changes to reach the other nodes.
+    ///
+    /// - Parameter version: the version of this node's presence set that every reachable member has received. Loops
+    ///   that need a later version keep waiting.
     package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)
@@ -82,8 +84,8 @@ package struct PresenceAnnouncements {
     /// The version of a peer's announcements that this node has; 0 for none.
     package func version(of peer: NodeID) -> UInt64 { peers[peer]?.version ?? 0 }
 
-    /// Applies a peer's presence changes since version `base`. Does nothing unless this node's copy of the peer's set
-    /// is at exactly that version.
+    /// Applies the presence changes that a peer made after version `base` of its presence set. If this node's copy of
+    /// the set is at any other version, ignores the changes.
     package mutating func merge(
         _ changes: [PresenceChange], base: UInt64, from peer: NodeID, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -161,11 +163,11 @@ package struct PresenceAnnouncements {
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // A record that only repeats a topic's current settings has no `transition`, so `name` is still nil. Take the
-        // name from the record's body, because presence entries may be waiting for this record.
+        // Presence entries may be waiting for this record even if it changes no settings. In that case the record has
+        // no `transition`, so take the topic's name from the record's body.
         if case .topic(let change) = item.record.body { name = change.name }
-        // After a purge, a deletion record may hold only a hash of the topic's name. Search the waiting entries for a
-        // name with that hash.
+        // After a purge, the record of a topic's deletion may contain only a hash of the topic's name. To recover the
+        // name, search the presence entries that are being held back.
         if name == nil, case .purge(.forgotten(let fingerprint, _)) = item.record.body {
             name = peers.values.compactMap { $0.heldName(fingerprint) }.first
         }
@@ -177,8 +179,8 @@ package struct PresenceAnnouncements {
         return shifts
     }
 
-    /// Removes the members and typing users of a topic, up to and including `generation`. If the topic has since been
-    /// created again, the new topic keeps its entries.
+    /// Removes the members and typing users of a topic. If the topic was deleted and created again with a generation
+    /// above `generation`, the new topic keeps its entries.
     private mutating func removeEntries(
         of name: TopicName, through generation: UInt32, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -234,8 +236,8 @@ package struct PresenceShift: Sendable {
 }
 
 extension TopicName {
-    /// The topic whose permissions decide who may read this topic. For a dead-letter topic, that is its source topic.
-    /// Otherwise it is the topic itself.
+    /// The topic whose permissions decide who may read `self`. This is normally `self`, but a dead-letter topic uses
+    /// the permissions of its source topic.
     var governingTopic: TopicName { deadLetterSource ?? self }
 }
 

@@ -37,8 +37,10 @@ struct PresenceSet: Equatable {
         }.sorted { $0.key < $1.key }
     }
 
-    /// Returns the changes that remove the members and typing users of a topic. Keeps any entry whose generation is
-    /// above `generation`, because it belongs to a newer topic with the same name.
+    /// Returns the changes that remove the members and typing users of a topic.
+    ///
+    /// A topic gets a higher generation number each time it is deleted and created again. Entries from a generation
+    /// above `generation` are kept.
     func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
         [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
             let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in
@@ -98,12 +100,12 @@ struct PeerPresence {
     /// The topic names in `held`, keyed by their fingerprints.
     private var heldNames: [TopicFingerprint: TopicName] = [:]
 
-    /// The maximum number of presence entries kept for one peer. Further entries are ignored. The limit applies to
-    /// `set` and to `held` separately.
+    /// The maximum number of presence entries in `set`. The same limit applies to `held`, which stores the entries that
+    /// arrived too early. If the peer sends more entries, this node ignores them.
     static let entryLimit = 524_288
 
-    /// Advances `version` by the number of changes, and returns the changes for the caller to apply. Returns nil if
-    /// this copy is not at version `base`.
+    /// Accepts changes that the peer made after version `base`. If this copy is at that version, adds the number of
+    /// changes to `version`, and returns the changes for the caller to apply. Otherwise returns nil.
     mutating func apply(_ changes: [PresenceChange], base: UInt64) -> [PresenceChange]? {
         guard version > 0, base == version else { return nil }
         version += UInt64(changes.count)
@@ -156,8 +158,8 @@ struct PeerPresence {
     /// Returns the name of the topic with this fingerprint (hash). Searches only the topics in `held`.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
-    /// Returns the presence entries that are not applied yet and may be waiting for a change to this topic. They are
-    /// sorted by key.
+    /// Returns the presence entries to check again after this topic has changed, sorted by key. These entries were held
+    /// back because they arrived before a topic change that they depend on.
     func heldChanges(concerning name: TopicName) -> [PresenceChange] {
         let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
         return changes.sorted { $0.key < $1.key }.map { .set($0.key, $0.value) }

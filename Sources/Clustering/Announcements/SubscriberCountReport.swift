@@ -2,8 +2,8 @@ import Model
 
 /// The subscriber counts that a node sends to its peers, and the time until the next report.
 ///
-/// The control thread encodes and decodes the reports, and replication has to wait meanwhile. So a report's size is
-/// limited, and a node with many subscribed topics reports less often.
+/// Encoding or decoding a report holds up replication, because both run on the control thread. To keep these delays
+/// short and rare, reports have a size limit, and a node sends large reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.
     package static let maximumTopics = 30_000

@@ -17,9 +17,9 @@ package struct SubscriberCounts {
 
     /// Stores a peer's subscriber counts, replacing the previous ones.
     ///
-    /// A long list arrives in parts. The sender marks each part after the first with an entry whose count is 0. A
-    /// marked part is added to the stored list instead of replacing it. At most ``LaneItem/maximumSubscribedTopics``
-    /// counts are kept.
+    /// A long list arrives in several parts. The first part replaces the stored counts, and the later parts are added
+    /// to them. A later part is recognized by an extra entry whose count is 0. At most
+    /// ``LaneItem/maximumSubscribedTopics`` counts are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count

@@ -39,7 +39,7 @@ package struct GossipPacket: Equatable, Sendable {
         case sync(wantsReply: Bool)
         /// Tells a process that its node id is already in use by the process `owner`.
         case refused(Run, owner: Run)
-        /// Tells a process that its node was removed from the cluster.
+        /// Tells the receiver that it has been removed from the cluster. The `Run` identifies the receiver's process.
         case removed(Run)
     }
 

@@ -14,7 +14,7 @@ package struct Member: Hashable, Sendable {
     /// The version of this member's state, starting at 0. The member raises it to override earlier reports about
     /// itself, for example to refute a suspicion that it has failed.
     package internal(set) var incarnation: UInt64
-    /// The state of the process, as far as this node knows.
+    /// The member's state, as far as this node knows.
     package internal(set) var state: MemberState
     /// The address for gossip (UDP).
     package let gossip: HostPort
@@ -25,7 +25,7 @@ package struct Member: Hashable, Sendable {
     /// The highest version of the node-to-node wire format that the process supports.
     package let wireVersion: UInt8
 
-    /// The random id of the process. Encryption keys are bound to this id.
+    /// The random id of the process. Encryption keys depend on this id, so they change when the node restarts.
     package var boot: Boot { run.boot }
 
     /// The maximum length of a name, in bytes of UTF-8.
@@ -104,10 +104,10 @@ package enum MemberState: UInt8, CaseIterable, Sendable {
 
 /// This node's own record at startup.
 package struct LocalMember: Sendable {
-    /// The initial record: alive, with incarnation 0.
+    /// The record that the node starts with. Its status is alive, and its incarnation number is 0.
     package let member: Member
 
-    /// Creates the record of the running process.
+    /// Creates the member record that describes this node to the cluster.
     ///
     /// - Throws: ``FormatError/invalid(_:)`` if a field exceeds its limit, or if an address has port 0. The error names
     ///   the field. The limits are ``Member/maximumNameBytes``, ``Member/maximumHostBytes``, ``Member/maximumFronts``

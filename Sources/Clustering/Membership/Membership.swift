@@ -74,8 +74,8 @@ package struct Membership: Sendable {
         greetSeeds(at: now, into: &effects)
     }
 
-    /// Called when a session with a peer's process is established. If the process was not known to be alive, the two
-    /// nodes exchange member lists.
+    /// Called when this node has completed a handshake with a peer. If this node did not already know that the peer's
+    /// process is alive, the two nodes exchange member lists.
     package mutating func helloAnswered(
         _ node: NodeID, boot: Boot, at hostPort: HostPort, at now: MonotonicTime, into effects: inout [MembershipEffect]
     ) {
@@ -251,9 +251,8 @@ package struct Membership: Sendable {
         default: break
         }
         if sender.node == local.id {
-            // The sender has the same node id as this node. There are two cases:
-            // - Another process uses this id. The older process keeps the id.
-            // - This process has contacted itself through a seed address. The packet is ignored.
+            // The sender has the same node id as this node. If it is another process, the older of the two keeps the
+            // id. If this process has only contacted itself through a seed address, ignore the packet.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -343,8 +342,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // This node may have just learned that a member has joined or come back. If so, start the handshake with the
-        // member now, so that the session is ready for the first ping.
+        // If a member has just joined or come back, start the handshake with it now. The encrypted session is then
+        // ready in time for the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -367,9 +366,9 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Handles what another member reports about this node. If the report is false, this node refutes it. If the report
-    /// says that a newer process has taken over the node id, or that the node was removed, this process stops taking
-    /// part in the cluster.
+    /// Handles another member's claim about this node. If the claim is false, for example that this node is dead, this
+    /// node gossips a correction. If the claim is that this node was removed, or that a newer process has its node id,
+    /// this process stops taking part in the cluster.
     private mutating func refute(_ claim: Member, into effects: inout [MembershipEffect]) {
         if claim.run > local.run { return yield(to: claim.run, into: &effects) }
         if claim.run < local.run { return view.resendLocal() }
@@ -394,8 +393,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Handles the timeouts for conflicts in which two processes claim the same node id. Pings the current owner of the
-    /// id. If the owner answers none of the pings, the new process gets the id.
+    /// Continues to resolve conflicts in which a new process claims the node id of an older process. This node pings
+    /// the older process several times. If no ping is answered, the new process gets the id.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -456,8 +455,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // This node itself was removed. If it is leaving voluntarily, it keeps running so that it can tell the
-                // other members. Otherwise it stops.
+                // This node itself was removed, so it must stop. The exception is a node that is leaving voluntarily:
+                // it keeps running to tell the other members.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)

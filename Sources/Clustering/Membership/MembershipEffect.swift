@@ -6,8 +6,9 @@ package enum MembershipEffect: Equatable, Sendable {
     /// yet, start a handshake with the address; the packet may then be dropped. The transport may lose, duplicate or
     /// reorder packets, but must prevent forgery.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
-    /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
-    /// Make that call even if a session with the answering process existed before.
+    /// Send one handshake message (hello) to the address. When the answer arrives, call
+    /// ``Membership/helloAnswered(_:boot:at:at:into:)``, even if this node already had a session with the process that
+    /// answered.
     case greet(HostPort)
     /// A member is new, has changed its state, or has restarted. `from` is nil for a new member.
     case changed(Member, from: MemberState?)
@@ -45,8 +46,8 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var refutations: UInt64 = 0
     /// How often a process claimed the id of a member that was considered alive.
     package internal(set) var challenges: UInt64 = 0
-    /// How many peer processes this node has refused, because their node id was already in use or had been removed from
-    /// the cluster.
+    /// How many peer processes this node has refused. It refuses a process whose node id is already in use, or belongs
+    /// to a node that was removed from the cluster.
     package internal(set) var processesRefused: UInt64 = 0
     /// How many times this process stalled and had to postpone its timers.
     package internal(set) var stalls: UInt64 = 0

@@ -4,15 +4,17 @@
 /// No running node is wrongly declared dead, even with 10 % packet loss or when its process stalls for 1.5 s. With a
 /// `suspicionMultiplier` of 3, the 99th percentile is 2.1 s, but a node that stalls for 1.5 s is wrongly declared dead.
 package struct MembershipSettings: Sendable {
-    /// The interval between probes. A whole probe, including indirect pings, must end within this time. The interval
-    /// grows while there are signs that this node itself is slow (Lifeguard's local health multiplier).
+    /// How often this node probes a member to see whether it is alive. Each probe must end within this time, including
+    /// any pings that other members send for this node. If this node itself seems slow, it uses a longer interval
+    /// (Lifeguard's local health multiplier).
     package var probeInterval: Duration = .milliseconds(300)
     /// How long to wait for an answer to a direct ping before other members are asked to ping the target. Must exceed
     /// the usual round-trip time.
     package let probeTimeout: Duration = .milliseconds(100)
-    /// How many other members this node asks to ping a member that has not answered a direct ping (SWIM §4.1: k).
+    /// The number of helpers for an indirect ping (SWIM §4.1: k). If a member does not answer a direct ping, this node
+    /// asks that many other members to ping it.
     package var relays = 3
-    /// Sets the minimum time before a suspected member is declared dead. With N living members, that time is
+    /// A factor in the minimum time before a suspected member is declared dead. With N living members, that time is
     /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.
     package let suspicionMultiplier = 4
     /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
@@ -41,12 +43,14 @@ package struct MembershipSettings: Sendable {
     package let greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package let greetIntervalMaximum: Duration = .seconds(5)
-    /// Replaces ``greetIntervalMaximum`` as the maximum backoff while this node knows no other living member.
+    /// The longest wait between two attempts to contact a seed, as long as this node knows no other living member. Once
+    /// it knows one, ``greetIntervalMaximum`` applies.
     package let lonelyGreetIntervalMaximum: Duration = .seconds(1)
     /// The interval between pings in a node id conflict. When two processes claim the same id, this node pings the
     /// older process to see whether it is still running.
     package let challengeInterval: Duration = .milliseconds(100)
-    /// Two processes may claim the same node id. The older one loses the id after it has missed this many pings.
+    /// How many pings a process may miss during a node id conflict. When two processes claim the same id, this node
+    /// pings the older process. If that process misses this many pings, it loses the id.
     package let challengePings = 6
     /// If no seed has answered after this time, the node warns its operators. The warning repeats every
     /// ``isolationReportInterval``.

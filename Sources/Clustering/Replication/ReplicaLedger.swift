@@ -6,10 +6,11 @@ package protocol ReplicaLedger: AnyObject {
     /// Identifies this process as the writer of records: the node's id and its current epoch.
     var origin: Origin { get }
 
-    /// Passes records from peers to the sequencer, in the given order. Returns whether each record was accepted, and
-    /// the last local sequence number.
+    /// Passes records from peers to the sequencer, in the given order.
     ///
-    /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
+    /// - Parameter isSyncDeferred: true if no publisher is waiting for these records, so the log may sync them to disk
+    ///   later.
+    /// - Returns: whether each record was accepted, and the sequence number of the newest record on this node.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
     /// Whether the event loops have room for more records. If not, peers are told to stop sending. Records that are
@@ -27,7 +28,7 @@ package protocol ReplicaLedger: AnyObject {
     /// The time on this node's clock.
     var wall: WallTime { get }
 
-    /// Reports the current time on a peer's clock.
+    /// Tells the ledger what time a peer's clock currently shows.
     func learn(_ clock: WallTime, of peer: NodeID)
 
     /// How far this node has accepted each writer's records, including records that are not synced to disk yet.
@@ -43,7 +44,8 @@ package protocol ReplicaLedger: AnyObject {
     /// and created again counts as a different topic.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
-    /// The last offsets of this node's own partitions in the memory topics that match one of the filters.
+    /// Finds the memory topics that match any of the filters. For each topic, returns the last offset that this node
+    /// has assigned.
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark]
 }
 
@@ -51,10 +53,11 @@ extension ReplicaLedger {
     /// By default, there is no limit on undelivered records, so there is always room.
     package var hasRoom: Bool { true }
 
-    /// Looks up the topic in `registry`. This default is for types that do not share their registry with other threads.
+    /// Looks up the topic in `registry`. A type that shares its registry with other threads must provide its own
+    /// implementation.
     package func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
 
-    /// Passes records from peers to the sequencer. The records are then synced without delay.
+    /// Passes records from peers to the sequencer, and requests that they be synced to disk without delay.
     package func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
         admit(records, isSyncDeferred: false)
     }

@@ -33,11 +33,11 @@ extension Replication {
 
     /// Processes the items of a frame in order.
     ///
-    /// - Returns: what this node must sync before it can acknowledge the frame as durable.
-    ///   - `sequence`: the log's last local sequence number after adding the frame's records; 0 if there are no
+    /// - Returns: two values that say what this node must sync before it can acknowledge the frame as durable.
+    ///   - `sequence`: the log's last local sequence number after the frame's records were added; 0 if the frame has no
     ///     records.
-    ///   - `early`: describes the records that this node refused because earlier ones were missing. The peer must
-    ///     resend them. For each slot (a group of topics), the value is the position of the last refused record.
+    ///   - `early`: for each slot (a group of topics), the position of the last record that arrived too early. A record
+    ///     is too early if records before it are missing. This node refuses such a record, and the peer must resend it.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -69,14 +69,15 @@ extension Replication {
         return (sequence, early)
     }
 
-    /// Does the bookkeeping for records that a peer has sent.
+    /// Follows up on records from a peer, after this node has accepted or refused each of them.
     ///
-    /// - If this node had requested a record and accepted it, the method notes that the request is making progress.
-    /// - This node refuses a record if earlier records are missing. If the peer itself wrote the refused record, this
-    ///   node asks the peer to resend its records. The peer starts after the last one that this node has synced.
+    /// - An accepted record may answer a request of this node. If so, the method notes that the request is making
+    ///   progress.
+    /// - A record is refused if earlier records are missing. If the peer wrote the refused record itself, the method
+    ///   asks the peer to resend everything that this node has not synced yet.
     ///
-    /// - Returns: the position of the last refused record in each slot (a group of topics). Only records that the peer
-    ///   has written since its last start are considered.
+    /// - Returns: for each slot (a group of topics), the highest position among the refused records. Only records that
+    ///   the peer wrote since its last start count.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -177,8 +178,8 @@ extension Replication {
         }
     }
 
-    /// Sends this node's current time to the peer. It must arrive before any record that has a timestamp from this
-    /// node.
+    /// Sends this node's current time to the peer. The peer must receive the time before it receives any record that
+    /// this node has timestamped.
     private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)

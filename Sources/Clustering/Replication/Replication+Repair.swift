@@ -2,9 +2,9 @@ import Model
 
 // Requests missing records that no peer is going to push to this node.
 extension Replication {
-    /// A hash that lets peers find out whether one of them is missing records. It is computed from this node's synced
-    /// position in some of the journals: those of processes that have exited or are unreachable. If two peers have
-    /// different hashes, they exchange these positions.
+    /// A hash of how many records this node has on disk from each process that has exited or is unreachable. Peers
+    /// compare their hashes to find out whether one of them is missing records. If the hashes differ, the peers
+    /// exchange the actual numbers.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
@@ -58,8 +58,8 @@ extension Replication {
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(
-            // Pass nil if this node is meant to be in a cluster but has not met a peer yet. It cannot know yet which
-            // nodes have the records.
+            // Nil means "unknown". If this node expects peers but has not met any yet, it cannot know which nodes have
+            // the records.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
             timeout: settings.repairReportDelay, at: turn.now)
@@ -78,14 +78,14 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // Pass recovered metadata records to the sequencer, so that it updates the metadata in memory. Set their
-        // positions to 0 first, or the sequencer would drop them as duplicates. It treats a record at position 0 as
-        // part of a snapshot, and always merges such records.
+        // Pass recovered metadata records to the sequencer, so that it updates the metadata in memory. The sequencer
+        // would normally drop these records as duplicates. To prevent that, give each record the position 0. This marks
+        // the record as part of a snapshot, and the sequencer always merges snapshot records.
         let registryChanges = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that later writes build on each row's newest version.
-        // There is no need to set their positions to 0: the sequencer merges a row even if it is a duplicate.
+        // Rows can keep their positions, because the sequencer always merges a row, even a duplicate.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }

@@ -1,8 +1,8 @@
 import Model
 
 extension Replication {
-    /// Sends what is queued for each peer. Then sends the acknowledgements that are still due. Finally, updates which
-    /// records count as replicated.
+    /// Sends the queued data to each peer, and then any acknowledgements that this node still owes. Finally, checks
+    /// which records now count as replicated.
     mutating func flush(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let wasOutdated = lanes[index].push.isOutdated
@@ -36,8 +36,8 @@ extension Replication {
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))
         if isIdle {
-            // On an idle connection, use the heartbeat to check that frames still reach the peer. Send it in a numbered
-            // frame, because only those are acknowledged.
+            // The connection is idle, so check that frames still reach the peer. Send the heartbeat in a numbered
+            // frame, because the peer acknowledges only numbered frames.
             lanes[index].append(pulse)
         } else if isPulseDue {
             sendUnsequenced([pulse], on: index, in: &turn)
@@ -108,14 +108,16 @@ extension Replication {
         turn.effects.append(.send(lanes[index].peer, frame))
     }
 
-    /// How many bytes a peer may send. The result is 0 if the disk accepts no records, or if too many records are
-    /// waiting to be synced. Otherwise, it is ``LaneFrame/pauseCredit`` if too many are waiting to be delivered.
+    /// Returns how many bytes a peer may send to this node. There are two special results:
+    ///
+    /// - 0: this node's disk accepts no records, or too many records are waiting to be synced.
+    /// - ``LaneFrame/pauseCredit``: the disk keeps up, but too many records are waiting to be delivered.
     private func credit(on index: LaneIndex, ledger: any ReplicaLedger) -> UInt64 {
         guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
         let bytes = min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)
         guard bytes > 0 else { return 0 }
         guard ledger.hasRoom else { return LaneFrame.pauseCredit }
-        // An ordinary credit must never equal the reserved value.
+        // The value `pauseCredit` would tell the peer to pause, so return a larger number.
         return max(UInt64(bytes), LaneFrame.pauseCredit + 1)
     }
 
@@ -135,8 +137,10 @@ extension Replication {
     /// Sends a message from an event loop of this node to an event loop of a peer.
     ///
     /// Messages arrive in order and exactly once, as long as both processes are running and consider each other alive.
-    /// A message that cannot be queued is returned to the sending loop in a `peerMessageReturned` effect. If the peer
-    /// becomes unreachable later, the message's ``ReturnPolicy`` decides whether it is returned.
+    ///
+    /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
+    /// is queued and the peer then becomes unreachable, the message's ``ReturnPolicy`` decides whether it is returned
+    /// or kept.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,
@@ -178,7 +182,8 @@ extension Replication {
         }
     }
 
-    /// Processes the content of a ring buffer that was read for a peer.
+    /// Queues a memory topic's messages for sending to `peer`. Call this when the messages have been read from the
+    /// topic's ring buffer.
     package mutating func ring(_ chunk: RingChunk, for peer: NodeID, boot: Boot, in turn: inout ReplicationTurn) {
         guard let index = index(of: peer, boot), let items = lanes[index].reads.makeItems(chunk) else { return }
         lanes[index].push.append(items)
@@ -230,8 +235,8 @@ extension Replication {
     }
 
     /// Returns a snapshot of the registry (the cluster metadata), as a list of records. A peer needs the snapshot if it
-    /// has missed metadata changes that are no longer in the log. Unlike records from the log, these records have no
-    /// positions.
+    /// has missed metadata changes that are no longer in the log. The records of a snapshot are not numbered: their
+    /// `position` is 0.
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {

@@ -1,7 +1,7 @@
 import Model
 
-/// Replicates records between nodes. Each node pushes its own records to every peer. Sometimes a node lacks records,
-/// and the node that wrote them is not sending them. It then asks another peer for the records (a *pull*).
+/// Replicates records between nodes. Normally, each node pushes the records that it wrote to every peer. If a node is
+/// missing records and their author does not send them, the node asks another peer for them. This is called a *pull*.
 ///
 /// This is a state machine without I/O. The caller reports what was sequenced, synced and received, and performs the
 /// returned effects.
@@ -101,8 +101,8 @@ package struct Replication {
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // The order matters. First return the undeliverable messages to the event loops that sent them. Only then
-            // report that the peer's clients are gone.
+            // The event loops must get their undeliverable messages back before they learn that the peer's clients are
+            // gone. Keep these two calls in this order.
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
@@ -149,8 +149,8 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Updates the set of filters that the event loops subscribe to. For each change, the loop that made it later
-    /// receives `interestConfirmed`.
+    /// Applies changes to the topic filters that the event loops subscribe to, and announces the changes to the peers.
+    /// Once the peers have confirmed a change, the event loop that made the change receives `interestConfirmed`.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -171,15 +171,16 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Asks for confirmation of the presence changes announced so far. When every reachable member has received them,
-    /// the event loop `loop` gets `interestConfirmed`.
+    /// Lets the event loop `loop` find out when the presence changes announced so far have reached every reachable
+    /// node. At that point, the loop gets `interestConfirmed`.
     package mutating func confirmAnnouncements(loop: Int, id: UInt64, in turn: inout ReplicationTurn) {
         presence.awaitConfirmation(loop: loop, id: id)
         flush(in: &turn)
         confirmPresence(in: &turn)
     }
 
-    /// Tells an event loop when all reachable members have confirmed the changes that the loop announced.
+    /// Checks which announced changes have been confirmed by all reachable members. For each such change, notifies the
+    /// event loop that announced it.
     mutating func confirmAnnouncements(in turn: inout ReplicationTurn) {
         confirmPresence(in: &turn)
         guard interests.hasUnconfirmed, !isLaneOpening else { return }
@@ -199,10 +200,11 @@ package struct Replication {
         }
     }
 
-    /// Whether a replication connection to a living peer is still being opened. A connection that is reported as down
-    /// does not count.
+    /// Whether this node is still opening a replication connection to a living peer. Connections that are reported as
+    /// down are ignored.
     ///
-    /// While this is true, no announcement counts as confirmed, because that peer cannot have received it.
+    /// Such a peer cannot have heard about changes to this node's subscriptions and presence. So while this property is
+    /// true, those changes stay unconfirmed.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -221,8 +223,8 @@ package struct Replication {
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
-        // This method is also called just to send a delayed acknowledgement or to continue a topic scan. In that case,
-        // skip the periodic tasks unless they are due.
+        // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
+        // periodic tasks below are not due yet, skip them.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
@@ -230,9 +232,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // The hash (`digest`) covers only synced records, and a stalled disk leaves records unsynced. A peer with the
-        // same hash would wrongly conclude that it has all of this node's records. So while the disk is stalled, invert
-        // the hash to prevent a match.
+        // Peers compare their hashes (`digest`) to see whether they have the same records. The hash covers only records
+        // that are synced to disk. If the disk is stalled, the hashes could match although this node has newer records.
+        // So send an inverted hash, which will not match.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -248,8 +250,9 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Checks whether each peer is responding, and whether it can store records. If a peer has stopped responding, the
-    /// event loops get back the messages that they sent to it. The loops can then give the work to other nodes.
+    /// Checks whether each peer is responding, and whether it can store records. If a peer has stopped responding,
+    /// returns the undelivered messages for that peer to the event loops that sent them. The loops can then choose
+    /// another node.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             if lanes[index].isWritable != isWritable(lanes[index].peer) {
@@ -279,8 +282,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the most recent epoch that has ended. An epoch lasts from a node's start to its next stop. An
-    /// epoch counts only if this node has synced some of the epoch's records to disk.
+    /// For each node, the most recent epoch that has ended. An epoch lasts from a node's start to its next stop. Only
+    /// the epochs from which this node has synced records to disk are considered.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -312,7 +315,8 @@ package struct Replication {
         }
     }
 
-    /// Counts how many nodes have synced this node's records.
+    /// Counts how many nodes have this node's records on disk. Emits the effect `replicated` if more records have now
+    /// reached enough nodes.
     mutating func countReplicas(in turn: inout ReplicationTurn) {
         guard replicated.through < syncedRecords.through else { return }
         let peers = lanes.indices.map { (node: lanes[$0].peer, through: lanes[$0].window.ownDurable) }
@@ -323,15 +327,16 @@ package struct Replication {
 
     // MARK: Status
 
-    /// The time at which ``advance(in:)`` must be called next. Calling other methods in the meantime is no substitute.
+    /// When the caller must next call ``advance(in:)``. The caller must do so even if it has called other methods in
+    /// the meantime.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
 
-    /// The next time at which a lane has one of two tasks to do: sending a delayed acknowledgement, or searching for
-    /// more topics that match its peer's wildcards.
+    /// When the next short task is due on any lane (replication connection). A short task either sends a delayed
+    /// acknowledgement, or continues the search for topics that match a peer's wildcards.
     private var nextShortTask: MonotonicTime {
         lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
     }
@@ -365,14 +370,17 @@ package struct Replication {
         index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
     }
 
-    /// Whether a node seems able to write records to its disk. A peer seems unable if it is still sending frames, but
-    /// all of them have had a credit of 0 for `noCreditLimit`.
+    /// Whether a node seems able to write records to its disk.
+    ///
+    /// Each frame from a peer states a credit: how much more data the peer accepts. If a peer keeps sending a credit of
+    /// 0 for the duration `noCreditLimit`, this node assumes that the peer cannot write.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
     }
 
-    /// How many bytes are buffered because messages from this peer arrived out of order. Applies only to memory topics.
+    /// The size in bytes of the memory-topic messages from this peer that arrived out of order. They are buffered until
+    /// the earlier messages arrive.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.

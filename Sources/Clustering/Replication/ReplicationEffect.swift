@@ -1,8 +1,8 @@
 import Model
 
-/// The actions that the caller of ``Replication`` must perform. They are performed in order.
+/// An action that the caller of ``Replication`` must perform. The caller must perform the actions in order.
 package enum ReplicationEffect: Sendable {
-    /// Send a frame to a peer. If it is lost, it is sent again.
+    /// Send a frame to a peer. The caller need not retry: ``Replication`` resends lost frames.
     case send(NodeID, [UInt8])
     /// Read the log, and pass the result to ``Replication/chunk(_:for:in:)``.
     case read(ReadPurpose, JournalRead)
@@ -14,8 +14,8 @@ package enum ReplicationEffect: Sendable {
     case resolve(AbsentRange, RepairOutcome)
     /// This node's records up to this local sequence number are now on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
-    /// Tell the event loop `loop` that every reachable member has confirmed the announcement `id`, which that loop
-    /// made.
+    /// Tell the event loop `loop` that every reachable member has confirmed that it will forward the topics that the
+    /// loop asked for. `id` identifies the loop's request.
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])
@@ -31,8 +31,8 @@ package enum ReplicationEffect: Sendable {
     case laneDown(NodeID)
     /// The connection to a peer works again after it was reported as down.
     case laneUp(NodeID)
-    /// The next item for the peer needs a newer version of the wire format than the peer supports. This node sends the
-    /// peer no more records until the peer is upgraded.
+    /// The peer's version of the wire format is too old for the next item. This node stops sending records to the peer
+    /// until the peer is upgraded.
     case outdated(NodeID, version: UInt8)
     /// An item of this size does not fit into any frame, so it was not sent to the peer.
     case oversized(NodeID, bytes: Int)
@@ -44,9 +44,9 @@ package enum ReplicationEffect: Sendable {
 package enum ReadPurpose: Hashable, Sendable {
     /// A peer is behind, and needs records that this node wrote.
     case push(NodeID, boot: Boot)
-    /// The log is read because a peer has requested the records of one process. The `Origin` identifies that process.
+    /// A peer has asked for the records that one process wrote. The `Origin` identifies that process.
     case pull(NodeID, boot: Boot, Origin)
-    /// The log is read to send records to a peer that has lost them.
+    /// A peer has lost records, and needs copies from this node.
     case repair(NodeID, boot: Boot)
 }
 
@@ -59,8 +59,8 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0
-    /// The number of records from peers that this node refused because earlier records were missing. The peer is then
-    /// asked to resend from the first missing record. Normally 0.
+    /// How many records arrived from a peer while earlier records were still missing; normally 0. This node refuses
+    /// such a record, and asks the peer to resend the missing ones.
     package internal(set) var recordsEarly: UInt64 = 0
     package internal(set) var pulls: UInt64 = 0
     package internal(set) var snapshotsSent: UInt64 = 0

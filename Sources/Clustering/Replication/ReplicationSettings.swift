@@ -31,7 +31,8 @@ package struct ReplicationSettings: Sendable {
     package let acknowledgementDelay: Duration = .milliseconds(20)
     /// If a peer is silent for this long, this node requests that peer's records from other nodes.
     package let stallInterval: Duration = .seconds(1)
-    /// How long a peer may send nothing, or leave frames unacknowledged, before event loops stop sending work to it.
+    /// How long a peer may stay silent, or leave frames unacknowledged. After this time, event loops stop sending
+    /// requests and group messages to the peer's clients.
     package let silenceLimit: Duration = .seconds(2)
     /// If a peer grants no flow control credit for this long, this node assumes that the peer cannot write to disk.
     /// Other nodes then take over the peer's scheduled actions.
@@ -39,30 +40,32 @@ package struct ReplicationSettings: Sendable {
     /// How long one direction of a connection may be silent before the connection is replaced. If the new connection
     /// stays silent for this long, it is replaced too.
     ///
-    /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
-    /// it at 1 s. At 2 s, the next connection starts.
+    /// With the default of 2 s, this node tries to reach an unreachable peer once per second. It opens a new connection
+    /// every 2 s, and TCP repeats each connection request (SYN) after 1 s.
     package let cycleInterval: Duration = .seconds(2)
     /// This node logs a warning if it has exchanged no frames with a living member for this long.
     package let outageInterval: Duration = .seconds(5)
-    /// The minimum time between two reports to the same peer. A report says which records this node has synced to disk.
-    /// A node normally sends only a hash of this information. It sends the full report if the peer's hash is different.
+    /// The minimum time between two full reports to the same peer. A full report lists which records this node has
+    /// synced to disk. Nodes normally exchange only a hash of that list, and send a full report when their hashes
+    /// differ.
     package let vectorInterval: Duration = .seconds(1)
-    /// When all members have reported the same digest for this long, this node assumes that it has every record written
-    /// by node processes that have ended. A digest is a hash of the positions that a member has synced.
+    /// How long all members must report the same digest before this node trusts that it is up to date. A *digest* is a
+    /// hash that summarizes which records a member has on disk. After this time, this node assumes that it has every
+    /// record from processes that have exited.
     package var agreementInterval: Duration = .seconds(5)
     /// How long this node waits for records that it has requested from a peer. If none arrive in this time, it asks
     /// another peer.
     package let pullTimeout: Duration = .seconds(5)
-    /// How many of one peer's requests for records (pulls) may wait on this node. Further requests are ignored, and the
-    /// peer repeats them later.
+    /// The maximum number of requests for records (pulls) that this node queues for one peer. The node ignores further
+    /// requests, and the peer repeats them later.
     package let maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
     /// While the queue is full:
     ///
-    /// - This node starts no pulls from the peer.
-    /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
-    ///   node drops its copy of the filters, and the peer resends all of them later.
+    /// - This node sends the peer no new requests for records.
+    /// - This node cannot confirm changes to the list of filters that the peer subscribes to. If such a change arrives,
+    ///   this node drops its copy of the list. The peer sends the whole list again later.
     package let maximumControlItems = 1_024
     /// The maximum number of frames on one connection that the receiver has not yet synced.
     ///
@@ -81,13 +84,13 @@ package struct ReplicationSettings: Sendable {
     /// Limits how many partitions of memory topics can wait for missing messages from one peer. Once the limit is
     /// reached, missing messages in other partitions are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// How many topics are checked in one step of a scan. This node scans its memory topics for matches when a peer
-    /// subscribes to new wildcards. One step runs per ``interestScanInterval``.
+    /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
+    /// topics that it checks in each step of the scan. One step runs per ``interestScanInterval``.
     package var interestScanTopics = 512
     /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)
-    /// The size in bytes of the queue for messages from this node's event loops to the event loops of one peer. If the
-    /// queue is full, further messages are returned to their senders.
+    /// The size in bytes of the queue that holds messages for one peer's event loops. If the queue is full, each
+    /// further message is returned to the local event loop that sent it.
     package var peerMessageBytes = 16 * 1_024 * 1_024
     /// Extra queue space in bytes, on top of ``peerMessageBytes``. It is reserved for messages that revoke rights or
     /// confirm a revocation. These messages can then be sent even if clients have filled the queue with requests.

@@ -30,8 +30,8 @@ struct CentrifugoChannel {
         case subscribe, publish, history, presence
     }
 
-    // Splits the name as bytes, not as characters. Swift would merge `$`, `:` or `#` with a following combining mark
-    // into one character, and the separator would not be found.
+    // Searches the name's bytes, not its characters, for `$`, `:` and `#`. If a combining mark follows one of these,
+    // Swift treats the pair as one character, and a search by character would miss it.
     init(_ name: String, _ settings: CentrifugoSettings) throws(CentrifugoError) {
         let bytes = name.utf8[...]
         guard bytes.count <= Self.nameLimit, !bytes.starts(with: Self.escapedDollar.utf8),
@@ -95,21 +95,22 @@ struct CentrifugoChannel {
         return options.contains(client) || isSubscribed && options.contains(subscriber)
     }
 
-    /// Returns the settings for creating the channel's topic when the channel is first used.
+    /// Returns the settings for the channel's topic, which is created when the channel is first used.
     ///
     /// - Parameters:
-    ///   - isOwnedByUser: whether the user who causes the creation will own the topic. An owner can lock out other
+    ///   - isOwnedByUser: whether the channel's first user becomes the topic's owner. An owner can lock out other
     ///     users, so pass true only if the user's role may create topics.
-    ///   - isNamedByBackend: whether the channel's name comes from a token or from the server API.
+    ///   - isNamedByBackend: true if the application's backend chose the channel's name, in a token or through the
+    ///     server API. False if a client chose it.
     func topicDefaults(isOwnedByUser: Bool, isNamedByBackend: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // `.standard` lets everybody read the topic, so do not use it if a client chose an ordinary topic name. Another
-        // application may be about to create a private topic with that name. A client that created the topic first
-        // could then read that application's messages.
+        // `.standard` lets everybody read the topic. That is unsafe if a client chose the name and it is an ordinary
+        // topic name. The client could pick a name that another application is about to use for a private topic. By
+        // creating the topic first, the client could read that application's messages.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

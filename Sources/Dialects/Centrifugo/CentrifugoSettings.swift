@@ -88,7 +88,7 @@ package struct CentrifugoNamespace: Sendable {
         case presenceForSubscriber = "allow_presence_for_subscriber"
         case presenceForAnonymous = "allow_presence_for_anonymous"
 
-        /// The options that let every client do everything.
+        /// The options that together let any client subscribe, publish, and read history and presence.
         package static let permissions: Set<Option> = [
             .subscribeForClient, .subscribeForAnonymous, .publishForClient, .publishForAnonymous, .historyForClient,
             .historyForAnonymous, .presenceForClient, .presenceForAnonymous,

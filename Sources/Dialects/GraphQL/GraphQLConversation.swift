@@ -49,9 +49,10 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// This gate lets every message type of the subprotocol through, even before authentication. The subprotocol
-    /// requires special close codes for messages that come too early, so the conversation rejects those messages
-    /// itself. It does so before it parses any GraphQL.
+    /// The filter for messages from unauthenticated clients. It allows every message type of the subprotocol.
+    ///
+    /// A message that comes too early must be answered with a special close code. So the conversation rejects such a
+    /// message itself, before any GraphQL is parsed.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 

@@ -5,8 +5,8 @@ import Model
 /// One GraphQL operation on a WebSocket connection, from the `subscribe` message to the `complete` message.
 struct GraphQLOperation {
     let id: String
-    /// Identifies the operation within the connection. For a subscription, it is also the ``BranchID`` of its broker
-    /// session.
+    /// Identifies the operation within the connection. If the operation is a subscription, its broker session uses this
+    /// number as its ``BranchID``.
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?

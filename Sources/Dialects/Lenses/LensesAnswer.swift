@@ -163,8 +163,8 @@ struct LensesAnswer {
     ///
     /// Names are compared as bytes, because hashing a `String` with many combining marks is slow.
     ///
-    /// - Parameter names: the names used so far, each with the last number that was appended to it. The search for a
-    ///   free name continues from that number, so it stays fast even with thousands of duplicates.
+    /// - Parameter names: maps each name used so far to its highest suffix, for example to 2 after `name_2`. The search
+    ///   for a free name starts at that number, so it stays fast even with thousands of duplicates.
     private static func unique(_ name: String, _ taken: Set<[UInt8]>, _ names: inout [[UInt8]: Int]) -> String {
         let bytes = Array(name.utf8)
         var (unique, number) = (bytes, names[bytes] ?? 0)

@@ -16,7 +16,7 @@ struct LensesSettings: Equatable {
     /// Parses the `SET` statements. Returns the settings and the rest of the text.
     static func split(_ text: String) throws(Refusal) -> (sql: String, LensesSettings) {
         var settings = LensesSettings()
-        // Do not parse a text that exceeds the size limit. It is refused later.
+        // If the text is too long, return it unparsed. The SQL parser will refuse it.
         guard text.utf8.count <= SQLStatement.limit else { return (text, settings) }
         var rest = text[...]
         while true {

@@ -62,7 +62,8 @@ struct LiveAttributes {
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
 
-    /// Like ``topicTexts(upTo:)``, for a caller that has already looked up `topicName`, `topic` and `name`.
+    /// Like ``topicTexts(upTo:)``, but the caller passes the values of the attributes `topicName`, `topic` and `name`
+    /// in `spellings`.
     private func topicTexts(_ spellings: [JSONView?], upTo limit: Int) throws(Refusal) -> [String] {
         let given = spellings.compactMap { $0 }.filter { !$0.isNull }
         guard let value = given.first else {

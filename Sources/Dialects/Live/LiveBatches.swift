@@ -45,10 +45,10 @@ struct LiveBatches {
         return items
     }
 
-    /// Registers a batch, and returns one number for each request in it. The caller later passes that number to
-    /// ``addResponse(_:to:)``.
+    /// Registers a batch of requests, and returns an id for each request. When a request gets a reply, pass the
+    /// request's id to ``addResponse(_:to:)``.
     ///
-    /// - Parameter replies: how many replies each request gets.
+    /// - Parameter replies: for each request, the number of replies to expect.
     mutating func register(_ reference: RequestReference, replies: [Int]) -> [UInt32] {
         let total = replies.reduce(0, +)
         lastNumber &+= 1

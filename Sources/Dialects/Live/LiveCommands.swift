@@ -150,8 +150,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // A request can create only one topic, so a request with several names must fail. Joining the names with commas
-        // achieves this, because a comma is not allowed in a topic name.
+        // A request can create only one topic. If it has several names, join them with commas. A topic name must not
+        // contain a comma, so the request then fails.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -27,8 +27,8 @@ enum LiveGroups {
         guard let text = try attributes.string("ackId") else {
             throw .invalidMessage("\"ackId\" is missing; it must be the \"ackId\" of the event to acknowledge")
         }
-        // Treat a malformed id as 0. The broker refuses 0 with the same error as an id that was already acknowledged.
-        // So a client that tries to guess ids learns nothing from the error.
+        // Treat a malformed id as 0, which the broker refuses. The client gets the same error as for an id that was
+        // already acknowledged, so the error does not help it to guess valid ids.
         return .acknowledge(UInt64(text, radix: 36) ?? 0)
     }
 

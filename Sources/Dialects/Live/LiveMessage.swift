@@ -50,7 +50,8 @@ struct LiveMessage {
 
     /// Returns a reference to this request. The broker's reply will carry the same reference.
     ///
-    /// If a publish or a consumer's acknowledgement has no `id`, the broker replies only to refuse it.
+    /// A publish or a consumer's acknowledgement may have no `id`. The broker then replies only if it refuses the
+    /// request.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

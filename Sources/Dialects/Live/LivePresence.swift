@@ -4,7 +4,8 @@ import Model
 
 /// Encodes presence updates and typing indicators.
 enum LivePresence {
-    /// Writes `{"members":[{"user","node","connection","since","state"?}],"count"}`. Large topics have only `count`.
+    /// Writes a topic's members as `{"members":[{"user","node","connection","since","state"?}],"count"}`. If the topic
+    /// has too many members, writes only `count`.
     static func write(_ list: PresenceList, to writer: inout JSONWriter) {
         writer.beginObject()
         if list.members.count == list.count {

@@ -32,8 +32,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The timer that
-    /// normally checks the keep-alive ends the pause.
+    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The keep-alive
+    /// timer is reused to end the pause.
     private var isYielding = false
 
     private enum Stage {
@@ -55,8 +55,8 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
-    /// Lets all messages pass, because the MQTT code checks authentication itself. The decoder requires CONNECT as the
-    /// first packet, and the conversation refuses all text messages.
+    /// MQTT checks authentication itself, so the gate lets everything pass. A client cannot skip the check, because its
+    /// first packet must be CONNECT.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -136,13 +136,14 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // The broker has not loaded the client's session yet. An empty session is enough to publish the
-                // client's last messages.
+                // The connection is closing before the broker has loaded the client's session. Continue with an empty
+                // session, so that the messages still in the buffer can be published.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // To limit the work, handle at most `packetsPerTurn` packets and `filtersAtClose` filters. MQTT allows the
-            // node to drop the rest, because it has not acknowledged them.
+            // Limit the work: handle at most `packetsPerTurn` of the buffered packets, with at most `filtersAtClose`
+            // topic filters in total. MQTT allows the node to drop the other packets, because they were never
+            // acknowledged.
             var filterCount = 0
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }

@@ -61,15 +61,15 @@ struct MQTTDeliveries {
         }
     }
 
-    /// Sends PUBREL, which tells the client that it may forget the packet id. Call this only when the cluster will
-    /// never send the message again.
+    /// Sends PUBREL, which tells the client that it may forget the packet id. Before calling this, make sure that no
+    /// node will ever resend the message with this id.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         expected[id] = .pubcomp
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the client has sent PUBREC, but the broker refuses to record it. If the packet id is unknown, this
-    /// method still answers with PUBREL, so that the client can forget the id.
+    /// Handles a PUBREC from the client that the broker has refused to record. Throws if the refusal is temporary.
+    /// Otherwise, if this connection does not know the packet id, sends PUBREL so that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

@@ -15,8 +15,8 @@ package struct MQTTSettings: Sendable {
 
     /// The default settings for a topic that an MQTT client creates.
     ///
-    /// The topic keeps messages for as long as an offline session lasts (``sessionExpiry``). No MQTT client needs older
-    /// messages, because MQTT has no way to read history.
+    /// The topic keeps each message for ``sessionExpiry``, which is how long the node keeps the session of a
+    /// disconnected client. No MQTT client needs older messages, because MQTT has no way to read history.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
@@ -136,8 +136,8 @@ struct MQTTKeepAlive {
     mutating func reset() { silentTicks = 0 }
 
     mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
-        // A tick is a quarter of the keep-alive interval, so the client may be silent for six ticks (1.5 intervals).
-        // Wait for the seventh tick, because the first may come right after a packet.
+        // The client may be silent for 1.5 keep-alive intervals. The timer ticks four times per interval, so that is
+        // the length of six ticks. The first tick can come right after a packet, so disconnect only at the seventh.
         silentTicks += 1
         guard silentTicks <= 6 else {
             throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 times the keep-alive interval")

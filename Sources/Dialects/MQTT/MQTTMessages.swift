@@ -6,10 +6,11 @@ enum MQTTHeader {
     /// The message's QoS, as one byte. Messages from other protocols lack this header, and are delivered with the
     /// subscription's QoS.
     static let qos = ":mqtt-qos"
-    /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
+    /// The header for the MQTT properties that are passed on to subscribers (``MQTTProperty/forwarded``). They are
+    /// encoded as in an MQTT packet.
     static let properties = ":mqtt-properties"
-    /// The prefix for the name of a user property that starts with `:`. Without the prefix, such a property would be
-    /// mistaken for a reserved header.
+    /// MQTT user properties are stored as message headers, and header names that start with `:` are reserved. So if a
+    /// property's name starts with `:`, the node puts this prefix before the name.
     static let userPrefix = ":mqtt-user"
     /// The original MQTT topic name. A message has this header only if the name was too long and had to be shortened.
     static let name = ":name"

@@ -27,8 +27,8 @@ struct MQTTPublisher {
     private var exchanges: MQTTExchanges
     /// Tracks the saving of the QoS 2 state. It is nil for a non-persistent session, which saves nothing.
     private var saves: Saves?
-    /// Actions that wait until the state of the QoS 2 messages is saved. Later messages are queued behind these
-    /// actions, to keep the order.
+    /// A queue of actions that cannot run until the client's QoS 2 state has been saved. While the queue is not empty,
+    /// the client's later messages join it too, so that they stay in order.
     private var held = Deque<(action: Action, save: UInt64)>()
     private(set) var heldBytes = 0
     private var answers = Deque<Answer>()
@@ -141,8 +141,9 @@ struct MQTTPublisher {
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Notes that the QoS 2 state has changed and must be saved. Saves are numbered, and the result says which save
-    /// will include this change. Returns 0 if the session is not persistent.
+    /// Notes that the QoS 2 state has changed and must be saved.
+    ///
+    /// - Returns: the number of the save operation that will store this change; 0 if the session is not persistent.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1

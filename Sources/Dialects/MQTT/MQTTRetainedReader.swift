@@ -46,7 +46,8 @@ struct MQTTRetainedReader {
         }
     }
 
-    /// Called when a queued retained message has been delivered or dropped.
+    /// Called when one of the retained messages in the client's queue has been delivered or dropped. When none is left
+    /// in the queue, starts the next read.
     mutating func dequeued(_ turn: inout MQTTTurn) {
         enqueued = max(0, enqueued - 1)
         readNext(&turn)

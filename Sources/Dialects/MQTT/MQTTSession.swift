@@ -23,8 +23,8 @@ struct MQTTSession {
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
         // The broker's fan-out sends the same bytes to all subscribers. It cannot store messages for an offline client,
-        // or skip a message that is too large for one client. So a session uses fan-out only if it is not persistent,
-        // was not resumed, and accepts the largest packets.
+        // so persistent and resumed sessions do not use it. It also cannot skip a message that is too large for one
+        // client. So a client that accepts only smaller packets than the node does not use it either.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
@@ -117,8 +117,8 @@ struct MQTTSession {
     /// handles.
     mutating func saveIfNeeded(_ turn: inout MQTTTurn) { publisher.saveIfNeeded(&turn) }
 
-    /// Closes the client's session in the broker at once. Waiting for the socket to close could delay the client's will
-    /// message.
+    /// Closes the client's session in the broker at once, without waiting for the socket to close. Waiting could delay
+    /// the client's *will*: the message that MQTT publishes when a client disconnects unexpectedly.
     mutating func close(expiry: Duration? = nil, keepsWill: Bool, _ turn: inout MQTTTurn) {
         publisher.connectionEnded(&turn)
         turn.request(.consumer(.close(expiry: expiry, keepsWill: keepsWill)))

@@ -24,7 +24,8 @@ struct MQTTSubscriptions {
         let id: UInt16
         /// The reason code of each filter.
         var codes: [UInt8]
-        /// The requested subscriptions, by their position in the packet. Refused ones are removed.
+        /// The subscriptions that the client has asked for and that have not been refused. The key is the filter's
+        /// position in the packet.
         var granted: [Int: Granted] = [:]
         /// The filters that the client's durable consumer handles, given as positions in the packet.
         var ofConsumer: [Int] = []
@@ -73,8 +74,12 @@ struct MQTTSubscriptions {
         start(change, .subscribe(added), &turn)
     }
 
-    /// - Parameter ids: the subscription id for each filter in the packet; nil if the filter is not valid for a
-    ///   subscription.
+    /// Starts to handle a client's UNSUBSCRIBE packet.
+    ///
+    /// - Parameters:
+    ///   - id: the packet's id.
+    ///   - ids: the subscriptions to end, one for each filter in the packet. An element is nil if its filter is
+    ///     invalid.
     mutating func unsubscribe(_ id: UInt16, _ ids: [ConsumerSubscription.ID?], _ turn: inout MQTTTurn) {
         var change = Change(
             answer: .unsuback, id: id, codes: ids.map { _ in MQTTReason.noSubscriptionExisted.rawValue })
@@ -89,11 +94,11 @@ struct MQTTSubscriptions {
         start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
     }
 
-    /// Handles one of the broker's replies to a SUBSCRIBE or UNSUBSCRIBE. After the last reply, this method answers the
-    /// client and returns the granted subscriptions.
+    /// Handles one of the broker's replies to a SUBSCRIBE or UNSUBSCRIBE. Once all replies have arrived, this method
+    /// answers the client and returns the granted subscriptions.
     ///
-    /// - Parameter index: the index of the filter that the reply is for. Pass nil if the reply comes from the client's
-    ///   durable consumer, which sends one reply for all its filters.
+    /// - Parameter index: which of the packet's filters the reply is for. Pass nil if the reply comes from the client's
+    ///   durable consumer, because the consumer sends a single reply for all its filters.
     mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
         guard let positions = index.map({ [$0] }) ?? change?.ofConsumer else { return [] }
         switch reply {
@@ -129,9 +134,9 @@ struct MQTTSubscriptions {
         _ = acknowledgeIfAnswered(&turn)
     }
 
-    /// Call this when the client's consumer has subscribed to a filter. If the client was receiving the same filter
-    /// through the broker's fan-out, ends that older subscription. The new one is already active, so no message is lost
-    /// [MQTT-3.8.4-4].
+    /// Call this when the client's consumer has subscribed to a filter. The client may already have an ordinary
+    /// subscription to the same filter, outside the consumer (see `fannedOut`). If so, this method ends the ordinary
+    /// subscription. No message is lost, because the consumer's subscription is already active [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil

@@ -20,7 +20,8 @@ struct MQTTSystemTopics {
 
     mutating func unsubscribe(_ filter: TopicFilter) { filters[filter] = nil }
 
-    /// Sends the values that have changed. The first value of a topic is marked as retained.
+    /// Sends the client the `$SYS` statistics that have changed. The first message that the client gets on each `$SYS`
+    /// topic is marked as retained.
     mutating func report(_ report: StatusReport, uptime: Duration, _ turn: inout MQTTTurn) {
         guard !filters.isEmpty else { return }
         let figures = report.figures

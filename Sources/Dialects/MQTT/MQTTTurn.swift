@@ -7,10 +7,11 @@ struct MQTTTurn {
     private var controls: [DialectStep] = []
     private(set) var requests: [Request] = []
 
-    /// The purpose of a request to the broker. It is stored as the `method` of the request's reference.
+    /// Why a request was sent to the broker. The value is stored in `RequestReference.method`, which comes back with
+    /// the reply.
     enum Purpose: String {
         case connect, publish, save, subscribe, retained, receipt
-        /// The outcome does not matter to the client.
+        /// Any request whose outcome does not matter to the client.
         case other
 
         func reference(_ number: UInt32? = nil) -> RequestReference {

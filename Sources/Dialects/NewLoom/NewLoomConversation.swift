@@ -163,9 +163,9 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // Report each failed message only once. If a topic is missing, the code below sends two requests: create the
-        // topic, and publish again. If the first fails, the client gets that error, and the entry in `messages` is
-        // removed. The second then fails too, and is ignored here.
+        // Report each failed message only once. If the topic is missing, the code below asks the broker to create it
+        // and to publish the message again. If the topic cannot be created, both requests fail. The client has then
+        // already received the first error, and `messages` has no entry. So ignore the second error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

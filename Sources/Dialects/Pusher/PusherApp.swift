@@ -6,8 +6,8 @@ package final class PusherApp: Sendable {
     package let settings: Settings
     /// Encodes messages as the events of this app.
     let encoding: EventEncoding
-    /// The principal of clients that have not signed in. It has no role, so it can use only topics for which it has an
-    /// explicit grant.
+    /// The identity of clients that have not signed in. It has no role, so these clients can use only topics that
+    /// explicitly grant them access.
     let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
 
     /// Topics that a Pusher app creates get this name as their owner and as their group.
@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topic name prefixes that are reserved for the app's channels. An empty prefix reserves nothing, so
-        /// non-Pusher clients can also use the topics of channels that have no prefix.
+        /// The topic name prefixes that are reserved for the app's channels. Empty prefixes are left out. So if the app
+        /// is configured with an empty prefix, the affected topics stay open to non-Pusher clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
@@ -51,9 +51,8 @@ package final class PusherApp: Sendable {
 
         /// The permission mask of the topics that the app creates.
         fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. They must not get
-            // `execute`, which allows writing. With that right, even a user without a role could send requests to the
-            // topic.
+            // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. If they also had
+            // `execute` (the right to write), even a user without a role could send requests to a system topic.
             let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }
@@ -95,7 +94,8 @@ package final class PusherApp: Sendable {
     /// The HMAC-SHA256 of a text, in hexadecimal digits.
     package func signature(of text: [UInt8]) -> String { hexadecimal(hmacSHA256(text, key: settings.secret)) }
 
-    /// Whether `auth` is `KEY:SIGNATURE` for this text.
+    /// Checks a client's signature of `text`. Returns true if `auth` is `KEY:SIGNATURE`, with this app's key and the
+    /// correct signature.
     func accepts(_ auth: ArraySlice<UInt8>?, for text: [UInt8]) -> Bool {
         isEqualInConstantTime(Array(auth ?? []), Array("\(settings.key):\(signature(of: text))".utf8))
     }
@@ -104,8 +104,8 @@ package final class PusherApp: Sendable {
 
     /// Returns the reason why a client may not use the app, or nil if it may.
     ///
-    /// Only the development app refuses clients here, because its secret is public. It accepts a client only if the
-    /// node treats that client as an admin without a login. Such a client has full access anyway.
+    /// For a normal app, the result is always nil. The development app needs a check, because its secret is public. It
+    /// accepts only clients that are anonymous admins on this node. Such clients have full access anyway.
     ///
     /// - Parameter verdict: the result of the node's own authentication of the client.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
@@ -170,8 +170,8 @@ package final class PusherApps: Sendable {
     package let all: [PusherApp]
     private let byKey: [String: PusherApp]
     private let byID: [String: PusherApp]
-    /// Reports a client event or a cache miss to the webhooks. Only this node can report these, because other nodes do
-    /// not see them. May be called on any event loop.
+    /// Triggers the webhooks for a client event or a cache miss that happened on this node. Other nodes never see these
+    /// events, so they cannot send the webhooks. May be called on any event loop.
     let report: @Sendable (PusherWebhookEvent) -> Void
 
     package static let none = PusherApps([])

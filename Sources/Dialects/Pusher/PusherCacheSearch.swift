@@ -11,8 +11,8 @@ package struct PusherCacheSearch: Sendable {
     /// The search ignores messages after this cursor. If it is nil, the search starts at the newest message.
     private let end: Cursor?
     private var before: Stamp?
-    /// The sizes of the history pages that are still to be read, in messages. If all pages contain only client events,
-    /// the search gives up and reports a cache miss.
+    /// The search reads the channel's history in pages. This list has the number of messages for each remaining page.
+    /// If no event is found in any of the pages, the search reports a cache miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
     package private(set) var found: Record?
@@ -30,8 +30,8 @@ package struct PusherCacheSearch: Sendable {
         return .history(history)
     }
 
-    /// Examines the reply to ``nextRead``. The search ends if the broker refused the read. This usually means that the
-    /// topic does not exist yet.
+    /// Examines the reply to ``nextRead``. If the broker refused the read, the search ends. The usual reason for a
+    /// refusal is that the topic does not exist yet.
     package mutating func examine(_ reply: Reply, at now: WallTime) {
         guard case .history(_, let page) = reply, let oldest = page.messages.first?.record else { return pages = [] }
         if let newest = page.messages.last(where: { isCached($0.record) })?.record {

@@ -51,7 +51,8 @@ package struct PusherNamespace: Equatable, Sendable {
     /// The prefix for the topics that carry events to a single user. Each signed-in user has one such topic.
     let userPrefix: String
 
-    /// The maximum length of a channel name. Pusher allows 164 characters, but its libraries allow 200.
+    /// The maximum length of a channel name. Pusher's own limit is 164 characters, but Pusher's libraries accept 200,
+    /// so Roost does too.
     private static let nameLimit = 200
     /// The maximum length of a prefix in bytes.
     package static let prefixLimit = TopicName.maximumLength - nameLimit

@@ -19,8 +19,8 @@ package final class PusherConversation: Dialect {
     /// The supported protocol versions. They all have the same frames. They differ in who sends pings, and in how
     /// errors are reported.
     private static let versions = 4...7
-    /// The number of bytes allowed for everything in a client's message except the event data. It is enough for a
-    /// sign-in with the longest allowed watchlist.
+    /// The number of bytes allowed for everything in a client's message except the event data. The limit leaves room
+    /// for a sign-in with the longest allowed watchlist (the users whose online status the client follows).
     private static let envelopeLimit = 16_384
 
     /// Returns the key in a path that ends with `/app/KEY`; nil for other paths.

@@ -71,7 +71,7 @@ struct PusherSubscription {
         return .subscribe(subscribe)
     }
 
-    /// Handles the reply to the last command, and continues to set up the subscription. Returns nil if no reply was
+    /// Continues to set up the subscription, using the broker's reply to the previous step. Returns nil if no reply was
     /// expected.
     mutating func advance(with reply: Reply, at now: WallTime) throws(PusherError) -> Progress? {
         guard let setup else { return nil }
@@ -142,8 +142,8 @@ struct PusherSubscription {
 
     /// Returns the frames that tell the client that a user has joined or left.
     ///
-    /// While the subscription is still being set up, there are no frames. The change goes into the member list that is
-    /// sent with the confirmation.
+    /// If the subscription is still being set up, this method returns no frames. Instead, it updates the list of
+    /// members that the client will receive when the subscription is confirmed.
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {

@@ -28,8 +28,8 @@ package final class RustyDBConversation: Dialect {
     /// The default rate limit in requests per second, from RustyDB's documentation.
     package static let defaultRate = 100
 
-    /// No encoding is needed here. Events go to each subscription's own session, never to the connection's main
-    /// session.
+    /// The connection's main session receives no events, so it needs no encoding. Each subscription receives its events
+    /// in a separate session.
     package let encoding = EventEncoding.none
 
     private let replies: RustyDBReplies

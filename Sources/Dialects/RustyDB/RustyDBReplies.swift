@@ -33,7 +33,8 @@ struct RustyDBReplies {
         return writer.bytes
     }
 
-    /// Encodes a `data` message with a status.
+    /// Encodes a message of the type `data`. Its payload has the field `status`, followed by the fields that `body`
+    /// writes.
     func data(_ status: String, id: [UInt8]?, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         message("data", id: id) { writer in
             writer.key("status")

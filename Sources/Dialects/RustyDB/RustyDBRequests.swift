@@ -21,7 +21,8 @@ enum RustyDBRequests {
             since: try LiveCursors.since(attributes))
     }
 
-    /// Parses `query` (a `SELECT`) and `params` into a live query. Returns `nil` for a subscription to topics.
+    /// Parses the fields `query` (a `SELECT`) and `params` into a live query. Returns `nil` if the payload has no
+    /// `query`, which means that the client is subscribing to topics instead.
     static func liveQuery(_ payload: JSONView) throws(Refusal) -> Query? {
         let attributes = LiveAttributes(view: payload)
         guard let sql = try attributes.string("query") else { return nil }

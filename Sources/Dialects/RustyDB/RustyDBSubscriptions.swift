@@ -1,7 +1,8 @@
 import Broker
 import Model
 
-/// The subscriptions of one conversation. Each subscription has its own session (a branch).
+/// The subscriptions of one client connection. Each subscription has its own session with the broker, identified by a
+/// ``BranchID``.
 struct RustyDBSubscriptions {
     private var subscriptions: [BranchID: Subscription] = [:]
     private var lastBranch = BranchID(rawValue: 0)
@@ -50,8 +51,8 @@ struct RustyDBSubscriptions {
     @discardableResult
     mutating func remove(_ branch: BranchID) -> Bool { subscriptions.removeValue(forKey: branch) != nil }
 
-    /// Removes the subscription with this id. If `id` is `nil`, removes the first unnamed subscription to exactly these
-    /// topics.
+    /// Removes the subscription that has the given `id`. If `id` is `nil`, removes the first subscription that has no
+    /// id and whose topics are exactly `topics`.
     mutating func remove(_ id: [UInt8]?, _ topics: [TopicFilter]) -> BranchID? {
         let branch = subscriptions.keys.sorted().first { branch in
             guard let subscription = subscriptions[branch], subscription.id == id else { return false }

@@ -60,9 +60,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. If it is not, this request fails.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // // Each event must carry this connection's own resume token, so it cannot use the frame that other
-            // subscribers share. The broker encodes messages separately for a subscription that has a filter. That is
-            // the only reason for this filter on event names.
+            // This filter exists only to make the broker encode each event separately for this connection. Without a
+            // filter, subscribers share one encoded frame. That would not work here, because each event must carry this
+            // connection's own resume token.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -5,16 +5,16 @@ import Model
 /// One client's conversation in SQLatte's WebSocket API at `/ws`. Messages in both directions are `{type, data}`.
 ///
 /// SQLatte's documentation leaves some details open. Roost handles them as follows:
-/// - The server sends no greeting. `session_id` holds an authentication token. A client sends it in `auth`, or in its
-///   first `query` if it has not authenticated.
+/// - The server sends no greeting.
+/// - To authenticate, a client puts its token in the field `session_id` of an `auth` message or of its first `query`.
 /// - Queries have the ids `q_1`, `q_2`, … in the order in which the client sends them. The server sends `query_start`,
 ///   at least one `query_progress`, and `query_result`. A result of more than 1,000 rows is sent as several
 ///   `result_chunk` and a `result_complete`. If a query fails, the server sends an `error` with its `query_id`.
 /// - The `code` of an `error` is the same as at all other Roost endpoints.
 /// - `subscribe` adds event types and `unsubscribe` removes them. Both are answered with the list of current event
 ///   types.
-/// - An event's `data` is the published message. The fields `topic`, `id`, `partition`, `offset`, `timestamp` and
-///   `user` are next to `data`.
+/// - An event's `data` is the published message. The event also has the fields `topic`, `id`, `partition`, `offset`,
+///   `timestamp` and `user`.
 /// - `query_completed` reports only this connection's queries. Lost messages are reported with `gap`.
 /// - A `batch` contains messages, either as objects or as JSON strings. Each message is answered separately.
 package final class SQLatteConversation: Dialect {
@@ -131,8 +131,8 @@ package final class SQLatteConversation: Dialect {
                 guard inner.type != "batch" else {
                     throw .invalidMessage("a batch cannot contain another batch")
                 }
-                // A `query` message has its text in the field `question`. Limit the total size of these texts in a
-                // batch. The node parses each text right away to see whether it is SQL, and parsing is slow.
+                // The node parses the `question` of each `query` message right away, to see whether it is SQL. Parsing
+                // is slow, so limit the total size of the questions in a batch.
                 if inner.type == "query", let question = inner.data["question"]?.stringBytes {
                     questionBytes += question.count
                     guard questionBytes <= SQLStatement.limit else {

@@ -21,8 +21,8 @@ struct SQLatteQueries {
         let started: WallTime
         /// The first part of the translator's reply. Later parts are ignored.
         var translation: [UInt8]?
-        /// The rows that have not been sent to the client yet, and their approximate size in bytes. Between two replies
-        /// from the broker, this holds at most one chunk.
+        /// The rows that have not been sent to the client yet. `bytes` is their approximate size. After each reply from
+        /// the broker has been handled, at most one chunk of rows remains here.
         var buffered: [QueryRow] = []
         var bytes = 0
         var chunks: UInt64 = 0
@@ -67,13 +67,14 @@ struct SQLatteQueries {
         return lastNumber
     }
 
-    /// Stores the first part of the translator's reply, and ignores later parts.
+    /// Stores a reply from the translator, the program that turns a question into SQL. If the reply has several parts,
+    /// only the first is kept.
     mutating func addTranslation(_ payload: [UInt8], to number: UInt32) {
         if queries[number]?.translation == nil { queries[number]?.translation = payload }
     }
 
-    /// Replaces a natural-language question with its translation to SQL. Returns the query to run, or `nil` if the
-    /// query has already ended.
+    /// Stores the SQL that was translated from a client's natural-language question. Returns that SQL and its
+    /// parameters, or `nil` if the query `number` has already ended.
     mutating func applyTranslation(to number: UInt32) throws(Refusal) -> (sql: String, parameters: QueryParameters)? {
         guard let query = queries[number] else { return nil }
         let sql = try SQLatteTranslation.sql(query.translation ?? [])
@@ -136,8 +137,8 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// If a query reads no messages, its progress is estimated from the elapsed time. After this many milliseconds, the
-    /// estimate is about 50 %.
+    /// The running time, in milliseconds, at which a query's estimated progress is about 50 %. The estimate is used
+    /// only for queries that read no messages.
     private static let halfTime: Int64 = 10_000
 
     /// Returns a query's progress: the percentage of messages that it has read. The value is capped at 99, because a

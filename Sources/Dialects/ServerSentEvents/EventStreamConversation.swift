@@ -92,8 +92,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             countAnsweredSubscription()
             for (topic, cursor) in cursors {
                 positions.add(topic, at: cursor)
-                // Overwrite the stored position, even with an earlier one. If the topic is a table, the broker may
-                // start the subscription before the position that the client asked for.
+                // Replace the stored position with the broker's cursor, even if that cursor is earlier. For a table,
+                // the broker may start the subscription earlier than the client asked.
                 earlyPositions?.remove(topic)
                 earlyPositions?.add(topic, at: cursor)
             }

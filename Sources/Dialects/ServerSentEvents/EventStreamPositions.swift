@@ -6,18 +6,18 @@ import Model
 /// An id consists of these fields, in base64url:
 /// - the version
 /// - flags; bit 0 means that some topics are omitted
-/// - the time in ms
-/// - the number of origins (processes that wrote messages), then the node and epoch of each
-/// - the number of topics, then the name and the partition list of each. Each partition has an index into the origins,
-///   the topic's generation, and an offset.
+/// - a timestamp in ms
+/// - the number of origins (processes that wrote messages), followed by each origin's node and epoch
+/// - the number of topics, followed by each topic's name and partitions. A partition is written as an index into the
+///   origins, the topic's generation, and an offset.
 ///
 /// An id has at most ``textLimit`` bytes. If the topics do not all fit, those that have been idle longest are omitted.
-/// When a client resumes, each omitted topic starts at the time in the id minus ``margin``. So the client may receive
-/// some messages twice.
+/// When a client resumes, the node reads each omitted topic from ``margin`` before the id's timestamp. So the client
+/// may receive some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
-    /// The maximum number of topics in an id.
+    /// The maximum number of topics for which one event id stores a read position.
     static let topicLimit = 512
     /// How far back a resumed stream starts in a topic that is missing from the event id: 60 s. If the id's time is
     /// 12:00:00, the topic is read from 11:59:00.
@@ -37,7 +37,7 @@ struct EventStreamPositions {
     private var changeCount: UInt64 = 0
     /// The latest timestamp of any message sent so far. Initially, the stream's start time.
     private var time: WallTime
-    /// Whether a topic has been omitted to keep the id within its limits.
+    /// Whether a topic's position was left out of the event id, because the id would have exceeded its limits.
     private(set) var isIncomplete = false
 
     private struct Position {
@@ -52,8 +52,8 @@ struct EventStreamPositions {
         self.time = time
     }
 
-    /// Creates the positions for a client that should resume at `since`. Returns nil if an event id cannot express that
-    /// starting point.
+    /// Converts the starting point `since` into read positions that can be sent to the client as an event id. Returns
+    /// nil if an event id cannot express that starting point.
     static func resuming(at since: Command.Since) -> EventStreamPositions? {
         var cursors: [TopicName: Cursor] = [:]
         var othersAfter = WallTime(milliseconds: 0)
@@ -144,8 +144,8 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Drops the least recently active topic from the event id, along with any origins (writing processes) that only
-    /// this topic used.
+    /// Drops the least recently active topic from the event id. The event id also lists the node processes (`origins`)
+    /// that wrote the topics' messages. A process is dropped too if no remaining topic refers to it.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return

@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // Before the writer wrote `record`, it wrote `record.seen` system records (topic and membership changes). This
-        // node accepted `record` only after all those system records had arrived. So mark them as received, even if
-        // some have since been damaged on disk.
+        // `record` depends on the first `record.seen` topic and membership changes of its writer. This node must have
+        // received those changes, or it would not have accepted `record`. So mark them as received, even if they are
+        // now damaged on disk.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -209,7 +209,8 @@ extension Log {
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Look back only 64 generations. Earlier calls have already dropped the indexes of older generations.
+        // Check only the most recently deleted generation and the 64 before it. Earlier calls have already dropped the
+        // indexes of older ones.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }
@@ -226,8 +227,8 @@ extension Log {
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
     }
 
-    /// Marks a range of journal positions as received, although their records no longer exist on any node. This lets
-    /// replication continue past the range.
+    /// Skips a range of journal positions whose records no longer exist on any node. The log marks the positions as
+    /// received, so that replication can continue after them.
     package mutating func skip(_ run: AbsentRange) {
         vector.advance(run.origin, run.slot, to: run.to)
         epochs.observe(run.origin, at: .zero)

@@ -23,8 +23,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. A ring buffer usually indicates a memory topic. But a disk topic can have one too, if
-            // another node created a memory topic with the same name. So ask the registry to be sure.
+            // Skip memory topics. They have a ring buffer, but that alone does not identify them: a disk topic has one
+            // too if another node created a memory topic with the same name. So also check the registry.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue
             }

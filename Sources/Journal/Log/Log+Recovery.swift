@@ -6,9 +6,9 @@ extension Log {
     /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
     /// segment. It skips damaged parts, and truncates an unfinished write at the end.
     ///
-    /// - Parameter now: the current time, used to remove old messages from ``Recovered/recent``. A message is removed
-    ///   if it is more than one duplicate window older than the newest message. A message dated after `now` does not
-    ///   count as the newest. Pass nil to keep messages of any age.
+    /// - Parameter now: the current time, or nil to keep messages of any age in ``Recovered/recent``. If you pass a
+    ///   time, that list goes back only ``LogSettings/duplicateWindow`` from the newest message that is not dated in
+    ///   the future.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -25,8 +25,8 @@ struct Recovery {
     /// The location up to which the log is known to be durable, according to the checkpoint and the valid batch
     /// headers.
     var durable = LogLocation.start
-    /// The local sequence number of the last intact record before the latest damage. Nil if no damage has been found so
-    /// far.
+    /// Where the most recently found damage begins: the local sequence number of the intact record just before it. Nil
+    /// if no damage has been found so far.
     var holeAfter: UInt64?
     /// The local sequence number of the last record that was read from a segment.
     var readThrough: UInt64 = 0
@@ -119,9 +119,10 @@ struct Recovery {
         }
     }
 
-    /// Finds the last record that is known to be synced. Each batch header says how far the log was synced when that
-    /// batch was written. This position never decreases, so it is enough to read the newest segment that contains a
-    /// batch.
+    /// Finds the last record that is known to be synced.
+    ///
+    /// Records are written in batches. The header of each batch says how far the log had been synced at the time. Newer
+    /// batches never have a lower value, so the method reads only back to the newest segment that has a batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -144,8 +145,9 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the age of each id from the newest message, not from `now`. The clock may have jumped forward
-            // during the restart, which would make even the newest ids look too old to keep.
+            // Drop the message ids that are too old for duplicate detection. Measure their age from the newest message,
+            // not from `now`. If the clock jumped forward during the restart, `now` would make even the newest ids look
+            // too old.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

@@ -3,7 +3,8 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// The journal position that the scan has reached in each slot. A slot is a hash bucket of topics.
+    /// The position of the last record that the scan has reached, for each ``Slot``. (Topics are divided into slots by
+    /// hash.)
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan returns only the records before the damage.
     var suspect: UInt32?
@@ -14,8 +15,8 @@ extension Log {
     /// stopped.
     static let scanBudget = 1 << 20
 
-    /// Reads the records that one node process (origin) wrote, in log order. The result also says which of its records
-    /// no longer exist.
+    /// Reads the records that one node process (origin) wrote, in log order. The result also lists the requested
+    /// records that the log no longer holds.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
         try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
             try SegmentStep(of: segment, at: position, length: length, in: storage)
@@ -23,7 +24,7 @@ extension Log {
     }
 
     /// Like ``scan(_:)``, but reads from `buffer` instead of the disk, and stops at the end of the buffer. If the
-    /// scan's starting point is not in the buffer, returns a ticket that describes the disk read it needs.
+    /// scan's starting point is not in the buffer, the result tells the caller what to read from disk.
     package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
         var ticket: ScanTicket?
         var hasStarted = false
@@ -144,9 +145,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // Before the peer accepts this record, it needs the same writer's earlier system records (topic and
-            // membership changes). This log may no longer have some of them. Mark those as absent, so that the peer
-            // does not wait for them.
+            // The peer accepts this record only after it has the system records (topic and membership changes) that the
+            // record's writer wrote earlier. If this log no longer has some of those records, mark them as absent.
+            // Otherwise the peer would keep waiting for them.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -158,8 +159,8 @@ extension Log {
         return true
     }
 
-    /// Marks the records up to `position` as absent in the scan's result, because this log no longer has them. If a
-    /// repair could still restore any of them, marks nothing and returns false.
+    /// Adds a note to the scan's result that this log no longer has the remaining records up to `position`. Returns
+    /// false, and adds no note, if a repair could still restore any of those records.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {

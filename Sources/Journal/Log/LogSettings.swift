@@ -22,8 +22,8 @@ package struct LogSettings: Sendable {
     /// A closed segment is rewritten when at least this fraction of its bytes belongs to records that the log no longer
     /// needs. Default 0.75.
     package var rewriteShare = 0.75
-    /// How long the log remembers the last offsets of a node process that has exited; default 90 days. The time starts
-    /// at that process's last record. The offsets are never forgotten while the log still has a message from that
+    /// How long the log remembers the last offsets of a node process that has exited; default 90 days, counted from
+    /// that process's last record. The log remembers the offsets for longer if it still holds a message from that
     /// process.
     package var epochMemory: Duration = .seconds(90 * 86_400)
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:

@@ -17,8 +17,8 @@ package struct Recovered: Sendable {
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
     /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
-    /// The unfinished write that was removed from the end of the log. Recovery looks for the first damaged batch that
-    /// may never have been synced. It removes that batch and everything after it.
+    /// The part that recovery has cut off the end of the log, because a write did not finish. The cut begins at the
+    /// first batch that is damaged and is not known to have been synced.
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []
@@ -46,7 +46,7 @@ package struct RecentMessage: Sendable, Equatable {
     }
 }
 
-/// A byte range in a segment's file.
+/// A damaged or incomplete range of bytes in one of the log's files.
 package struct LogHole: Sendable, Equatable, CustomStringConvertible {
     package let file: String
     package let from: Int

@@ -64,8 +64,9 @@ extension Recovery {
         return isWhole
     }
 
-    /// If the previous segment's file is shorter than it should be, marks the missing bytes as damaged. `location` is
-    /// the expected end of that file, taken from the current segment's header.
+    /// Checks whether the previous segment's file is too short, and if so, marks the missing bytes as damaged.
+    ///
+    /// - Parameter location: where the previous segment should end, according to the current segment's header.
     private mutating func markTruncated(before location: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == location.segment,
             !last.isRewritten, last.size < location.length, isDurable(location.segment, location.length - 1)
@@ -82,8 +83,8 @@ extension Recovery {
         let number = log.segments.activeNumber
         let firstSequence = log.segments[number].firstSequence
         var walk = SegmentWalk(base: 0, start: SegmentFormat.headerSize)
-        // Hold back each batch's records until the whole batch has been read. An unsynced batch is used only if it is
-        // complete.
+        // Collect a batch's records in `pending`, and index them only after reading the whole batch. If the batch is
+        // incomplete and was never synced to disk, none of its records may be used.
         var batch: (header: SegmentFormat.BatchHeader, position: Int)?
         var pending: [(record: Record, sequence: UInt64, position: Int, size: Int)] = []
         let end = bytes.count

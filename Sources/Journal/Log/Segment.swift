@@ -11,15 +11,15 @@ package struct Segment: Sendable {
     package var size: Int
     /// The total size of the retained messages in this segment, in bytes on disk.
     package var liveBytes = 0
-    /// The total size in bytes of the records that change topics or members. These records do not prevent the segment
-    /// from being deleted, because a checkpoint stores the resulting topics and members.
+    /// The total size in bytes of the records that are not messages, such as changes to topics or to the cluster's
+    /// members. The segment can be deleted despite these records, because a checkpoint preserves their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
     /// For each journal, the position of its last record in this segment.
     private(set) var positions = VersionVector()
-    /// For each journal, the position of its first record in this segment; 0 if the segment has no record of that
-    /// journal.
+    /// The position at which each journal starts in this segment; 0 for a journal with no records in the segment.
+    /// ``VersionVector`` explains journals.
     private(set) var firstPositions = VersionVector()
     /// A sparse index with one entry per 64 KiB of the file. Each entry describes a batch: the local sequence number of
     /// its first record, and where the batch begins in the file.
@@ -68,7 +68,8 @@ package struct Segment: Sendable {
 }
 
 extension Segment {
-    /// Encodes everything except the number and the damaged ranges. ``init(from:number:)`` reads it.
+    /// Encodes the segment's properties, except its ``number`` and its damaged byte ranges. To decode them, use
+    /// ``init(from:number:)``.
     func encode(into writer: inout ByteWriter) {
         writer.varint(firstSequence)
         writer.varint(UInt64(size))

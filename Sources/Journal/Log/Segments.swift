@@ -64,7 +64,8 @@ package struct Segments: Sendable {
         if let index = index(of: number) { all[index].liveBytes -= size }
     }
 
-    /// Must be called when an append to the active segment has failed.
+    /// Notes that the active segment may end with partial data, which ``cleanTail(in:)`` must remove. Call this
+    /// whenever an append to that segment fails.
     package mutating func markTailDirty() { isTailDirty = true }
 
     /// Removes the bytes that a failed append left at the end of the active segment.

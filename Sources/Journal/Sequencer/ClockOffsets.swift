@@ -6,8 +6,7 @@ import Model
 /// all messages from other nodes would seem an hour old. The offsets correct this.
 struct ClockOffsets: Sendable {
     private let own: Origin
-    /// The offset in milliseconds for each node that has reported its clock. It is negative if this node's clock is
-    /// behind.
+    /// For each node that has reported its clock: this node's time minus that node's time, in milliseconds.
     private var offsets: [NodeID: Int64] = [:]
 
     init(own: Origin) {
@@ -21,7 +20,8 @@ struct ClockOffsets: Sendable {
 
     /// Converts a timestamp from the clock of the node `origin` to this node's clock.
     ///
-    /// If `origin` has not reported its clock, the smallest offset known for any other node is used as an estimate.
+    /// If `origin` has not reported its clock yet, this method uses the reported clock that is closest to this node's
+    /// clock.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

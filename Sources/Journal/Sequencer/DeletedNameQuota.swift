@@ -3,25 +3,25 @@ import Model
 /// Limits how fast each user can create and delete topics with new names. The registry remembers every deleted name
 /// forever, so without a limit one user could fill the memory.
 ///
-/// The quota applies once the deleted names exceed their memory limit. Each user then has a *debt*, measured in time.
-/// Deleting a topic adds a fixed amount to the debt of the topic's owner. The debt shrinks by one second every second.
-/// A user who owes a day or more cannot create topics with new names. Deletions are never refused.
+/// The deleted names have a memory budget. Once it is used up, each deletion adds a fixed amount of time to the *debt*
+/// of the topic's owner. The debt shrinks as time passes: a debt of one hour is gone an hour later. A user who owes a
+/// day or more cannot create topics with new names. Deletions are never refused.
 struct DeletedNameQuota: Sendable {
     /// How many bytes of memory the registry needs to remember one deleted topic. If the topic was purged, the registry
     /// keeps only a hash of the name, which needs less.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// Determines how fast a user may delete topics. If one user deletes topics at the highest allowed rate, the hashes
-    /// of their names take up `limit` bytes after this many days.
+    /// Sets the rate at which a user may delete topics. The registry keeps a hash for each purged topic. The rate is
+    /// chosen so that one user needs this many days to fill `limit` bytes with such hashes.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// Each time a topic is deleted, this much time is added to its owner's debt (see ``DeletedNameQuota``).
+    /// The amount of time that one deletion adds to the debt of the topic's owner. ``DeletedNameQuota`` explains debts.
     private let cost: Duration
-    /// For each owner, the time at which the debt will reach zero (``DeletedNameQuota`` explains debts). A restart
-    /// clears all debts.
+    /// For each owner, when the owner's debt will be paid off. A debt is an amount of time that grows with each deleted
+    /// topic (see ``DeletedNameQuota``). A restart clears all debts.
     private var debtEnds: [String: WallTime] = [:]
-    /// When `debtEnds` grows to this many entries, the expired ones are removed.
+    /// When `debtEnds` has this many entries, the owners whose debts are paid off are removed from it.
     private var pruningCount = 0
 
     /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.
@@ -41,8 +41,8 @@ struct DeletedNameQuota: Sendable {
         pruningCount = 2 * debtEnds.count + 1_024
     }
 
-    /// Whether the owner may create a topic with this name. A name that was deleted before is always allowed, because
-    /// the registry already stores it.
+    /// Whether the quota lets the user `owner` create a topic with this name. Reusing the name of a deleted topic is
+    /// always allowed. The registry already remembers that name, so deleting it again adds no name to remember.
     func allows(_ name: TopicName, for owner: String, in registry: Registry, at now: WallTime) -> Bool {
         guard let end = debtEnds[owner], end >= now + Self.day else { return true }
         return !isFull(registry) || registry.ended(name) > 0

@@ -4,23 +4,24 @@ import Model
 package struct LoopMailboxes: Sendable {
     /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true: 64 MiB.
     package static let limit = 64 << 20
-    /// The number of queued bytes above which peers must stop sending: 80 MiB. It is higher than ``limit``, so that
-    /// this node's own publishers cannot keep the peers' records out.
+    /// When more than this many bytes are queued, peers must stop sending: 80 MiB. This node's own publishers already
+    /// stop at ``limit``, which leaves room for the peers' records.
     package static let peerLimit = 80 << 20
     /// The approximate memory that one record uses, in bytes, excluding its payload.
     static let overhead = 512
 
-    /// 128 KiB. If more bytes than this are queued for an event loop, the loop is woken, even if its wakeups are
-    /// suspended. This size holds at most 256 records, which is few enough for the loop to deliver in one go.
+    /// How many bytes may collect in the mailbox of an event loop that has asked not to be woken: 128 KiB. Above this
+    /// limit, the loop is woken anyway. At most 256 records fit into 128 KiB, so the loop can deliver them in one go.
     static let suspendedLimit = 128 << 10
 
-    /// A mailbox must hold at least this many topic changes before they can count as a backlog.
+    /// A mailbox with fewer topic changes than this never counts as having a backlog of topic changes.
     private static let topicChangeAllowance = 4
-    /// A mailbox has a backlog if its topic changes could cause more than this many subscription updates. In the worst
-    /// case, each topic change updates every wildcard subscription of the loop.
+    /// Limits the work that the topic changes in a mailbox can cause. The work is estimated as the number of topic
+    /// changes times the number of wildcard subscriptions on the event loop. Above this limit, the mailbox counts as
+    /// having a backlog.
     ///
-    /// 8,192 updates take about 20 ms. The limit is low because a loop may empty its mailbox several times before it
-    /// answers a request.
+    /// 8,192 subscription updates take about 20 ms. The limit is low because a client's request may have to wait while
+    /// the loop empties its mailbox several times.
     private static let subscriptionUpdateLimit = 8_192
 
     private var boxes: [Box]
@@ -41,8 +42,8 @@ package struct LoopMailboxes: Sendable {
         wildcardCounts = Array(repeating: 0, count: loops)
     }
 
-    /// Whether some loop may need a long time to apply the topic changes in its mailbox. The estimate assumes the worst
-    /// case: every change updates every wildcard subscription of the loop.
+    /// Whether any event loop has so many topic changes in its mailbox that applying them could take a long time. This
+    /// property assumes the worst case, in which every change affects all of the loop's wildcard subscriptions.
     package var hasTopicChangeBacklog: Bool {
         zip(boxes, wildcardCounts).contains { box, wildcards in
             box.topicChanges >= Self.topicChangeAllowance && wildcards > Self.subscriptionUpdateLimit / box.topicChanges
@@ -85,8 +86,8 @@ package struct LoopMailboxes: Sendable {
         return woken
     }
 
-    /// Stops waking an event loop for ordinary messages, until the next time that the loop empties its mailbox. Other
-    /// records still wake the loop, such as topic changes and messages in system topics.
+    /// Stops waking an event loop for ordinary messages, until the loop next empties its mailbox. Other records, such
+    /// as topic changes and messages in system topics, still wake the loop.
     package mutating func suspendWakeups(of loop: Int) { boxes[loop].areWakeupsSuspended = true }
 
     private static func canWait(_ record: Record) -> Bool { record.message?.topic.isSystem == false }

@@ -11,16 +11,17 @@ struct MessageIDCache {
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// The local sequence number of a second copy of the message, if this node stored one. That can happen when a
-        /// client publishes on another node and then retries on this one.
+        /// If this node has stored the message twice, the local sequence number of the second copy. A message can be
+        /// stored twice when a client publishes it on another node, and then retries on this node.
         var duplicate: UInt64?
     }
 
     private let settings: SequencerSettings
     private var messages: [RepeatKey: Known] = [:]
-    /// The keys in order of arrival. If a key arrived again later, its older entry is ignored.
+    /// The keys in order of arrival. A key can appear more than once; only its newest entry counts.
     private var order = Deque<(key: RepeatKey, arrival: HybridTime)>()
-    /// The arrival time of the last id that was evicted because the cache was full, or nil if that has not happened.
+    /// When the cache is full, it evicts ids early. This is the arrival time of the most recently evicted id; nil if
+    /// none was evicted.
     private var lastEviction: HybridTime?
 
     init(settings: SequencerSettings) {
@@ -31,13 +32,15 @@ struct MessageIDCache {
     /// The number of cached ids.
     var count: Int { messages.count }
 
-    /// The effective duplicate window. It is shorter than configured if the cache was full and evicted ids early.
+    /// How far back the cache can currently detect duplicates. This is normally the configured window. It is shorter if
+    /// the cache was full and had to drop message ids early.
     func window(at now: HybridTime) -> Duration {
         guard let lastEviction, lastEviction < now else { return settings.window }
         return min(settings.window, .milliseconds(now.wall.milliseconds - lastEviction.wall.milliseconds))
     }
 
-    /// Returns the message with this key if its timestamp is within the duplicate window of `time`; otherwise nil.
+    /// Returns the receipt of the cached message with this key. Returns nil if there is no such message, or if its
+    /// timestamp is too far from `time` to count as a duplicate.
     func find(_ key: RepeatKey, near time: HybridTime) -> Receipt? {
         guard let known = messages[key], known.receipt.time.isWithin(settings.window, of: time) else { return nil }
         return known.receipt
@@ -52,8 +55,9 @@ struct MessageIDCache {
     /// Whether two timestamps are close enough for their messages to count as duplicates.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// If this node has stored the message with this key twice, returns the local sequence number of the second copy. A
-    /// message is stored twice only if the original and the retry were accepted by different server processes.
+    /// Returns the local sequence number of the second copy of a message, or nil if this node has not stored the
+    /// message twice. There is a second copy only if one server process accepted the original and another accepted the
+    /// retry.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

@@ -7,10 +7,11 @@ struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
-    /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
+    /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
+    /// See ``SequencerSettings/rows``.
     private let limit: Int
-    /// How many rows each publisher has added since this index reached `limit`. A restart resets the counts, because
-    /// the index on disk does not record who published a row.
+    /// For each publisher, the number of extra rows that it has added since the index became full (see `limit`). These
+    /// counts start at 0 after a restart, because the index on disk does not say who published a row.
     private var reserveUse: [String: Int] = [:]
     /// See ``Sequencer/isShortOfMemory``.
     var isShortOfMemory = false
@@ -32,8 +33,9 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter original: if this publish is a retry, the receipt that another server process issued for the first
-    ///   attempt. A retry must not overwrite the version that the first attempt created.
+    /// - Parameter original: nil unless this publish is a retry, and another server process has accepted the first
+    ///   attempt. In that case, pass the receipt of the first attempt. The retry then does not overwrite the version
+    ///   that the first attempt created.
     func version(
         of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
@@ -42,9 +44,9 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // This is a retry, so only the users who could read the original write may read it. A node may receive the
-            // retry before the original, and must not show the old value to users who got access later. If the row has
-            // been overwritten, the original readers are unknown, so allow no readers.
+            // A retry gets the same readers as the original write. Otherwise a node that receives the retry first could
+            // show the old value to users who got access later.
+            // If the row has been overwritten, the original readers are unknown. Then nobody may read the retry.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
@@ -74,8 +76,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // Always allow a public row to become private, even at the row limit. The new list of readers takes memory, so
-        // it can increase the row's weight by 1.
+        // Always allow a public row to become private, even at the row limit. A private row stores a list of readers,
+        // so it may count as one more row than before.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
@@ -99,10 +101,10 @@ struct RowHeads: Sendable {
         reserveUse[publisher] = used > 0 ? used : nil
     }
 
-    /// Adds a version of a row.
+    /// Stores `head` as the row's newest version, unless this version or a newer one is already known.
     ///
-    /// - Returns: `isNewest` says whether the added version is the newest. `replaced` says who was allowed to read the
-    ///   previous version.
+    /// - Returns: in `isNewest`, whether `head` was stored. In `replaced`, who was allowed to read the version that
+    ///   `head` replaced.
     mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {

@@ -1,18 +1,18 @@
 import Model
 
-/// Assigns numbers to every record that reaches this node. A new record gets its position in the journal, its offset in
-/// the topic, its time and its local sequence number.
+/// Numbers every record that reaches this node. A new record gets a position in the journal, an offset in its topic, a
+/// timestamp and a local sequence number.
 ///
-/// The sequencer is not thread-safe, so the caller must hold a lock. The sequencer appends each record to a batch.
-/// Before releasing the lock, the caller passes the batch to all event loops, the log thread and the control plane.
-/// That way, they all see the records in the same order.
+/// The sequencer is not thread-safe, so the caller must hold a lock. The sequencer returns the numbered records in a
+/// batch. The caller must pass this batch to all event loops, the log thread and the control plane before it releases
+/// the lock. That way, they all see the records in the same order.
 package struct Sequencer: Sendable {
     /// Identifies this process as the writer of records: the node's id and its current epoch.
     package let origin: Origin
     /// The last assigned local sequence number.
     package private(set) var sequence: UInt64
-    /// For each journal, the position of the last record that this node has, even if that record is not synced yet. A
-    /// journal holds the records that one process wrote for one group of topics.
+    /// How far this node has each journal, including records that are not synced yet. A journal is the sequence of
+    /// records that one process wrote for one group of topics.
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
@@ -22,8 +22,8 @@ package struct Sequencer: Sendable {
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
     private var deletedNames: DeletedNameQuota?
-    /// For each topic, the stamp of the last settings change that `restateSettings` has copied from another node. This
-    /// prevents copying a change twice.
+    /// For each topic, identifies the last settings change that `restateSettings` has copied from another node. This
+    /// node uses the entry to avoid copying the same change twice.
     private var restated: [TopicName: Stamp] = [:]
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
@@ -75,8 +75,8 @@ package struct Sequencer: Sendable {
         return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
     }
 
-    /// Returns the last offset of a partition in an in-memory topic. Returns nil for other kinds of topic, and for
-    /// partitions of another topic that had the same name.
+    /// Returns the last offset of a partition in an in-memory topic. Returns nil if the topic is not an in-memory
+    /// topic, or if it was deleted or recreated after the partition began.
     package func highWatermark(of name: TopicName, _ partition: Partition) -> UInt64? {
         guard let topic = registry.topic(name), topic.durability == .memory, topic.generation == partition.generation
         else { return nil }
@@ -126,8 +126,8 @@ package struct Sequencer: Sendable {
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         } else if case .changed(_?)? = draft.row?.readers {
-            // The publisher meant to write a private table row, but someone concurrently created a stream with the same
-            // name. Refuse the write, because a stream cannot restrict who reads a message.
+            // The publisher wants to write a private row to a table. But in the meantime, someone has created the topic
+            // as a stream. Refuse the write, because a stream cannot restrict who reads a message.
             return .failure(.topicChanged)
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
@@ -153,8 +153,8 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Writes a copy of the topic's last settings change, if needed (see `restateSettings`). For a dead-letter topic,
-    /// does the same for the source topic, because the source's settings decide who may read the dead letters.
+    /// Calls `restateSettings` for each topic whose settings decide who may read the messages of `entry`. That is the
+    /// topic itself and, if it is a dead-letter topic, also the topic that the dead letters come from.
     private mutating func restateReadPermissions(
         of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]
     ) {
@@ -171,11 +171,12 @@ package struct Sequencer: Sendable {
     /// before A's change, and deliver the message to everybody. So B writes a copy of the change first. C always
     /// applies B's earlier topic changes before B's messages (see `Record.seen`).
     ///
-    /// The copy must override the older settings, but not the original change. So its revision number is one lower than
-    /// the original's. The older settings may have that same revision number, but then the copy wins because its
-    /// timestamp is later.
+    /// The copy gets a revision number one lower than A's change, so that it never overrides A's change. The copy still
+    /// overrides the settings from before A's change: even if the revision numbers are equal, the copy has the later
+    /// timestamp.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // A change with revision 0 is already a copy. Do not copy it again, because that would need revision −1.
+        // Skip a change with revision 0, because its copy would need revision −1. Such a change is itself a copy that
+        // this method wrote on some node.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -190,33 +191,35 @@ package struct Sequencer: Sendable {
     /// If the draft is a duplicate, returns the receipt of the original message.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
-        // If one node's clock is wrong, a retry and its original can have very different timestamps. So also search by
-        // the time at which the original arrived.
+        // If a node's clock is wrong, a resent message can have a very different timestamp from the original. So also
+        // search by the time at which the original arrived at this node.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // // The original's timestamp is in the future. If this node stored the draft as a duplicate, the duplicate
-            // would get that timestamp too. After a restart, this node's clock would then jump to that time. So if the
-            // draft must be stored (`needsOwnRecord`), return nil to treat it as a new message.
+            // The original message has a timestamp in the future. A stored duplicate would get that timestamp too, and
+            // this node's clock would jump to it after a restart. So if `draft` must be stored, treat it as a new
+            // message instead of a duplicate.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// Chooses the timestamp for a duplicate message that this node must store.
+    /// Returns the timestamp for a duplicate message that this node must store.
     ///
-    /// Other nodes recognize a duplicate only if its timestamp is close to that of the original message. Returns the
-    /// current time if that is close enough. Otherwise, returns the original timestamp plus one tick.
+    /// The timestamp must be close to that of the original message, or other nodes would not recognize the duplicate.
+    /// So this method uses the current time only if that is close enough. Otherwise it adds one tick to the original's
+    /// timestamp.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
 
-    /// Sequences the creation of a topic. If a topic with this name was deleted earlier, the new topic gets the next
+    /// Writes a record that creates a topic. If a topic with this name was deleted earlier, the new topic gets the next
     /// generation number.
     ///
     /// - Parameters:
-    ///   - source: for a dead-letter topic, the topic that its messages come from. The source topic must still exist,
-    ///     with the given generation. See ``DeadLetterGeneration`` for the generation of the new topic.
+    ///   - source: when creating a dead-letter topic, the topic that the dead letters come from. The source topic must
+    ///     still exist and have the same generation. ``DeadLetterGeneration`` chooses the generation of the dead-letter
+    ///     topic.
     ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func create(
         _ name: TopicName, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability, owner: String,
@@ -233,9 +236,8 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // An older topic with the same name as `source` was deleted. A peer that missed the deletion would think
-            // that the new dead letters belong to the old topic, and would show them to its readers. So write the
-            // deletion again.
+            // The source topic of these dead letters reuses the name of a deleted topic. Write that deletion again, in
+            // case a peer missed it. Such a peer would show the new dead letters to the readers of the deleted topic.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -249,9 +251,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If an earlier topic had this name, write its deletion record again. A peer that missed the deletion would
-        // confirm the new topic, but keep publishing to the old one. The deletion comes after the creation above, so
-        // that the peer never sees the name as unused.
+        // If an earlier topic had this name, write its deletion record again. Otherwise a peer that missed the deletion
+        // would acknowledge the new topic, but keep publishing to the old one. Write the deletion after the creation,
+        // so that the peer never sees the name as unused.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -260,10 +262,10 @@ package struct Sequencer: Sendable {
     /// Writes a record that changes a topic's settings. A setting that is nil stays as it is.
     ///
     /// - Parameters:
-    ///   - known: the definition that the caller used to check permissions, or nil. If the topic's permissions have
-    ///     changed since then, the call is refused.
-    ///   - isByOwnerOrAdmin: whether the caller is the topic's owner or an admin. If such a caller removes rights, the
-    ///     change wins against concurrent changes by other users (see ``RevisionStep``).
+    ///   - known: the topic's definition at the time when the caller checked the user's rights. If the topic's
+    ///     permissions have changed since then, the call is refused. Pass nil to skip this check.
+    ///   - isByOwnerOrAdmin: whether the change comes from the topic's owner or an admin. If so, and if the change
+    ///     removes rights, it wins against concurrent changes by other users (see ``RevisionStep``).
     ///   - wireVersion: the oldest version of the wire format that a live member uses.
     package mutating func change(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?,
@@ -275,9 +277,9 @@ package struct Sequencer: Sendable {
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
-        // When two changes conflict, the higher revision wins and replaces all the settings. So a concurrent change to
-        // the retention could bring back rights that this change removes. To prevent that, give a change that removes
-        // rights a much higher revision.
+        // Every change contains all of the topic's settings. If two changes conflict, the one with the higher revision
+        // wins. Suppose that this change removes rights while another node changes the retention. If the other change
+        // won, it would restore the old rights. So a change that removes rights gets a much higher revision.
         let removesRights = !settings.permission.covers(topic.settings.permission)
         let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
@@ -298,8 +300,9 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        // Use the name as the registry stores it, not the caller's equivalent Unicode spelling. After a purge, deleted
-        // topics are looked up by a hash of the name, and the two spellings have different hashes.
+        // Write the registry's spelling of the name. The caller's `name` may be the same text in different Unicode
+        // bytes, and would then have a different hash. The hash matters because nodes use it to look up deleted topics
+        // after a purge.
         return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 
@@ -369,10 +372,11 @@ package struct Sequencer: Sendable {
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
     }
 
-    /// Applies a record to its table row.
+    /// Applies a record to the table row that it writes. Returns nil if the record writes no row, or if the table was
+    /// deleted.
     ///
-    /// - Returns: `isNewest` says whether the record is now the row's newest version. `replaced` holds the users who
-    ///   could read the previous version.
+    /// In the result, `isNewest` says whether the record is now the row's newest version. `replaced` holds the users
+    /// who could read the previous version.
     private mutating func mergeRow(_ record: Record) -> (isNewest: Bool, replaced: FormerReaders)? {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
@@ -416,9 +420,9 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen the record before, but the peer may be sending it as a repair. If the copy on disk was
-            // damaged at startup, the record is missing from `rows`. So merge it again: later writes to the row must
-            // build on it.
+            // This node has received the record before, but its copy on disk may be damaged. Then the record could not
+            // be loaded at startup, and is missing from `rows`. Merge it again, because later writes to the row depend
+            // on it.
             _ = mergeRow(record)
             return .known
         }
@@ -438,8 +442,8 @@ package struct Sequencer: Sendable {
         return true
     }
 
-    /// Skips a peer's messages up to `offset` in a memory topic, because they are no longer available. Adds a marker
-    /// record to the batch, so that the event loops and the log can report the gap.
+    /// Skips a peer's messages up to `offset` in a memory topic, because they are no longer available. Adds a record to
+    /// `batch` that marks them as lost, so that the event loops and the log can report the gap.
     package mutating func raiseHead(
         of name: TopicName, _ partition: Partition, to offset: UInt64, into batch: inout [Sequenced]
     ) {
@@ -502,8 +506,8 @@ package struct Sequencer: Sendable {
         case .message(let message):
             let visibility = register(message, of: record, at: wall)
             let row = mergeRow(record)
-            // A row is delivered if it is the newest version and has not expired. As in the log's index, rows are not
-            // deduplicated by message id.
+            // Deliver a table row if it is the newest version and has not expired, even if its message id is a
+            // duplicate. The log's index also ignores the message ids of rows.
             let isOver = message.expiry.map { $0 <= wall } ?? false
             batch.append(
                 Sequenced(
@@ -539,8 +543,8 @@ package struct Sequencer: Sendable {
         case shown
         /// The message has expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// The message is a duplicate, but it has an earlier timestamp than the copy that arrived first. Only queue
-        /// groups receive such a duplicate (see `Sequenced.isEarlierCopy`).
+        /// A copy of this message has already arrived, but that copy has a later timestamp. This message is delivered
+        /// only to queue groups (see `Sequenced.isEarlierCopy`).
         case earlierCopy
     }
 
@@ -553,8 +557,8 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // If the generations differ, this message was published to an earlier topic with the same name. That topic
-            // has been deleted, so hide the message even if it is the earlier copy.
+            // `known` is a message with the same id. If it has a higher generation, the topic was deleted and created
+            // again. `message` then belongs to the deleted topic, so hide it even if it was published first.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -566,10 +570,11 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// If `transition` creates a topic, returns the transition with the topic's last offsets filled in.
+    /// If `transition` creates a topic, returns a copy of `transition` that includes the offsets of the topic's latest
+    /// messages.
     ///
-    /// A new topic can already have messages. For example, node A creates the topic and node B publishes to it. B's
-    /// messages can reach this node before A's record does.
+    /// A topic can have messages before this node learns that it exists. For example, node A creates the topic and node
+    /// B publishes to it. B's messages can reach this node before the news from A does.
     private func withHeads(_ transition: TopicTransition) -> TopicTransition {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]

@@ -79,11 +79,13 @@ package struct SequencerSettings: Sendable {
     /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`. A row
     /// with a long key or many readers counts as several rows: see ``RowSize``.
     ///
-    /// One user who fills the tables must not block all other users. So after the limit is reached, each user may still
-    /// add 5% of the limit (50,000 rows by default). All users together may add 25% (250,000 rows).
+    /// The limit is soft, so that one user who fills the tables cannot block all other users. Once the limit is
+    /// reached, each user may add another 5% (50,000 rows by default). The total can exceed the limit by at most 25%
+    /// (250,000 rows).
     package var rows = 1_000_000
-    /// The memory limit for remembering which topics were deleted, in bytes; nil means no limit. Once the limit is
-    /// exceeded, a user who deletes many topics must wait before creating a topic with a new name.
+    /// The memory limit for the names of deleted topics, in bytes; nil means no limit. When the names exceed this
+    /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic
+    /// with a new name.
     package var deletedNameBytes: Int?
 
     package init() {}

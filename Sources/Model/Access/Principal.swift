@@ -12,9 +12,9 @@ package struct Principal: Equatable, Sendable {
     /// Extra rights on individual topics, for example from a signed subscription. These rights apply even if the user's
     /// roles or the token's `topics` claim would not allow the action. The topic's own permissions must still allow it.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. On each stream,
-    /// these rights are limited to what the stream allows guests to do. They never apply to system topics, tables or
-    /// requests to responders.
+    /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. A client can use
+    /// such a right on a stream only if the stream's permissions give that right to guests. These rights never apply to
+    /// system topics, to tables, or to requests that are sent to responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -29,8 +29,8 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether the user belongs to another application, such as a Centrifugo backend. A foreign user does not get the
-    /// rights of the Roost user with the same name.
+    /// Whether the user's account is managed outside Roost, for example by a Centrifugo backend. If Roost has its own
+    /// user with the same name, the foreign user does not get that user's rights.
     package var isForeign: Bool { !delegatedRights.isEmpty }
 
     /// Whether both principals are equal, ignoring their ``grants`` and expiry.

@@ -25,7 +25,7 @@ package struct Boxed<Value> {
         }
     }
 
-    /// Whether both are copies of one value, and neither has been changed since.
+    /// Whether `self` and `other` are unmodified copies of the same value.
     @inlinable package func sharesStorage(with other: Boxed) -> Bool { storage === other.storage }
 }
 

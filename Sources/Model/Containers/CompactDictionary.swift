@@ -7,7 +7,8 @@
 @usableFromInline
 package struct CompactDictionary<Key: Hashable, Value> {
     @usableFromInline var storedKeys: PagedArray<Key>
-    /// No element is nil. The type is optional so that the subscript can change a value in place.
+    /// The dictionary's values. None of them is nil: their type is optional only so that the subscript can change a
+    /// value in place.
     @usableFromInline var storedValues: PagedArray<Value?>
     @usableFromInline var positions: HashIndex
 
@@ -75,7 +76,8 @@ package struct CompactDictionary<Key: Hashable, Value> {
 }
 
 extension CompactDictionary: Sequence {
-    // The result type is spelled out. With an opaque type, the compiler would not specialize loops in other modules.
+    // Do not shorten the result type to `some IteratorProtocol`. The compiler would then not specialize loops in other
+    // modules.
     @inlinable package func makeIterator() -> LazyMapSequence<Range<Int>, (key: Key, value: Value)>.Iterator {
         (0..<count).lazy.map { (key: storedKeys[$0], value: storedValues[$0]!) }.makeIterator()
     }

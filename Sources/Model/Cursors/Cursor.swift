@@ -1,15 +1,15 @@
 /// How far a reader has read in a topic: the last offset that it has seen in each partition. A partition that is not
 /// listed has not been read.
 ///
-/// Each time a node starts, it gets a new epoch and writes to a new partition. To keep cursors small after many
-/// restarts, the entries for a node's old partitions can be replaced by one *summary entry*. A summary entry is a
-/// partition with the offset ``completeOffset``. It means that the reader has seen everything that the node wrote up to
-/// the end of that epoch.
+/// Each time a node starts, it begins a new *epoch* and writes to a new partition. So a cursor grows with every
+/// restart. To keep it small, one *summary entry* can replace the entries for a node's old partitions. A summary entry
+/// lists one partition with the special offset ``completeOffset``. It means that the reader has seen all of that
+/// partition, and all earlier partitions of the same node.
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// For each node, the latest epoch that the reader has read to the end. The node's earlier epochs count as read
-    /// too, so they need no entries in `offsets`. This keeps the cursor small.
+    /// Maps each node to the latest of its epochs that the reader has finished. This implies that the reader has also
+    /// finished the node's earlier epochs. So `offsets` can omit them, which keeps the cursor small.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// Identifies the series of partitions that one node has written in one topic. Each restart of the node adds a
@@ -90,10 +90,11 @@ extension Cursor {
         return partition.origin.epoch <= last
     }
 
-    /// For each node and topic generation, the newest partition that is marked as completely read.
+    /// The partitions that are marked as completely read. If a node has written several of them in the same generation
+    /// of the topic, only the newest is listed.
     package var completePartitions: some Collection<Partition> {
-        // The result is lazy, because a client's cursor can have thousands of entries, and this code may run for every
-        // message. Usually only the first entry is needed.
+        // Use `lazy`: a client's cursor can have thousands of entries, and callers usually need only the first. They
+        // may ask for it with every message.
         completeRuns.lazy.map { lineage, epoch in
             Partition(origin: Origin(node: lineage.node, epoch: epoch), generation: lineage.generation)
         }
@@ -112,7 +113,8 @@ extension Cursor {
         return reduced
     }
 
-    /// Returns a cursor with only the entries whose topic generation satisfies `includes`.
+    /// Returns a copy of the cursor that covers only some generations of the topic: those for which `includes` returns
+    /// true.
     package func generations(where includes: (UInt32) -> Bool) -> Cursor {
         var cursor = self
         cursor.offsets = offsets.filter { includes($0.key.generation) }
@@ -122,8 +124,8 @@ extension Cursor {
 
     /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition.
     ///
-    /// Does nothing if that message is still unread, or if `offsets` has no entry for the partition. For example, a
-    /// partition that is marked as completely read normally has no entry.
+    /// Does nothing if that message is still unread, or if `offsets` has no entry for the partition. So a partition
+    /// that is marked as completely read normally cannot be rewound, because it has no entry.
     package mutating func rewind(_ partition: Partition, before offset: UInt64) {
         guard let seen = offsets[partition], offset <= seen else { return }
         offsets[partition] = offset > 1 ? offset - 1 : nil

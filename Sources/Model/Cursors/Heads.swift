@@ -7,7 +7,8 @@ package struct Heads: Sendable {
 
     /// The last offsets of all partitions except `first`, sorted by partition.
     private var others: [Head] = []
-    /// The partition that was added first. Its offset is 0 as long as no partition has been added.
+    /// The partition that was added first, and its last offset. An offset of 0 means that no partition has been added
+    /// yet.
     private var first: Head = (
         0, Partition(origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)), generation: 0)
     )
@@ -64,7 +65,8 @@ package struct Heads: Sendable {
         return next
     }
 
-    /// Binary search: where a partition is in `others`, or where it belongs.
+    /// Finds a partition's index in `others` by binary search. If the partition is missing, returns the index at which
+    /// to insert it.
     private func search(_ partition: Partition) -> (index: Int, isFound: Bool) {
         var (low, high) = (0, others.count)
         while low < high {

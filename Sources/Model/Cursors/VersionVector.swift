@@ -1,7 +1,8 @@
-/// Tracks which records a node has, by storing the last position that it has in each journal.
+/// Tracks which records a node has.
 ///
-/// A journal is a numbered sequence of records. There is one for each writer (``Origin``) and each hash bucket of
-/// topics (``Slot``).
+/// The records are divided into numbered sequences, called *journals*. Each writer (``Origin``) has one journal for
+/// each hash bucket of topics (``Slot``). For each journal, the vector stores the number (*position*) of the last
+/// record that the node has.
 package struct VersionVector: Equatable, Sendable {
     /// All writers whose records the vector tracks, sorted. A sorted array is used because each record needs several
     /// lookups, and a binary search is much faster than hashing.
@@ -28,7 +29,8 @@ package struct VersionVector: Equatable, Sendable {
         if positions[index][Int(slot.index)] < position { positions[index][Int(slot.index)] = position }
     }
 
-    /// Raises the stored positions for one writer to `positions`, which is indexed by ``Slot``.
+    /// Notes that the node has the records of `origin` up to `positions`. The array holds one position for each
+    /// ``Slot``.
     private mutating func advance(_ origin: Origin, to positions: [UInt64]) {
         for (index, position) in positions.enumerated() { advance(origin, Slot(index: UInt8(index))!, to: position) }
     }
@@ -57,14 +59,15 @@ package struct VersionVector: Equatable, Sendable {
         positions.remove(at: index)
     }
 
-    /// Returns one number for each ``Slot``: the position of the last record that `origin` wrote there. The array is
-    /// empty if `origin` is unknown.
+    /// Returns the position of the last record from `origin` in each ``Slot``. The array is empty if `origin` is
+    /// unknown.
     package func positions(of origin: Origin) -> [UInt64] {
         let (index, isKnown) = search(origin)
         return isKnown ? positions[index] : []
     }
 
-    /// The last position of every non-empty journal (numbered sequence of records), sorted by origin and slot.
+    /// The position of the last record for each writer (``Origin``) and each bucket of topics (``Slot``). Combinations
+    /// without records are left out. The list is sorted by origin, then by slot.
     package var entries: [(origin: Origin, slot: Slot, position: UInt64)] {
         var entries: [(origin: Origin, slot: Slot, position: UInt64)] = []
         for (origin, positions) in journals {
@@ -75,8 +78,10 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// Returns one hash for each ``Slot``, computed from the positions in that slot. The hashes are used to compare two
-    /// vectors. A writer counts only if `includes` returns true for it.
+    /// Returns one hash for each ``Slot``, computed from the writers' positions in that slot. Comparing the hashes of
+    /// two vectors shows in which slots they differ.
+    ///
+    /// - Parameter includes: selects the writers whose positions are hashed.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {
@@ -98,9 +103,10 @@ package struct VersionVector: Equatable, Sendable {
         }
     }
 
-    /// Splits the vector into parts of about `limit` encoded bytes. All positions of one origin (one run of a node)
-    /// stay in the same part. The origins of `node` come first, from newest to oldest. An empty vector gives one empty
-    /// part.
+    /// Splits the vector into parts of about `limit` encoded bytes. An empty vector gives one empty part.
+    ///
+    /// An origin is one run of a node. The positions of an origin are never split across parts. The first part starts
+    /// with the origins of `node`, newest first.
     package func parts(of limit: Int, startingWith node: NodeID) -> [VersionVector] {
         guard origins.count > limit / Self.maximumOriginBytes else { return [self] }
         let first = origins.filter { $0.node == node }.reversed() + origins.filter { $0.node != node }

@@ -3,11 +3,11 @@ package struct LivingPeers: Equatable, Sendable {
     /// The id and current epoch of each live node, sorted. A node is listed only when both its id and its epoch are
     /// known.
     package let runs: [Origin]
-    /// Nodes that this node cannot reach although others report them as alive, sorted.
+    /// The nodes that this node cannot reach, although other nodes report them as alive. The list is sorted.
     package let unreachable: [NodeID]
     /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
-    /// Replication progress for the records that nodes wrote in earlier runs of their processes.
+    /// Says which past node processes have had all their records replicated.
     package let ended: EndedRuns
 
     package init(runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], ended: EndedRuns = EndedRuns())
@@ -21,14 +21,15 @@ package struct LivingPeers: Equatable, Sendable {
 
 /// Tracks whether the records from each node's earlier runs are fully replicated.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the latest epoch that has ended and is fully replicated. (An epoch is one run of the node's
-    /// process.) Every member of the cluster has all the records that the node wrote up to the end of that epoch.
+    /// An *epoch* is one run of a node's process. For each node, this dictionary has the latest epoch that has ended
+    /// and is fully replicated: every member of the cluster has all the node's records from that epoch and earlier
+    /// ones.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but ignores unreachable members. An epoch is listed once this node and all reachable members
-    /// have the same records from it.
+    /// For each node, the latest epoch that has ended and is replicated to all reachable members. These members and
+    /// this node all have the same records from that epoch. Unlike ``complete``, this ignores unreachable members.
     package var reachableComplete: [NodeID: Epoch]
-    /// An event loop may use `complete` and `reachableComplete` only after it has delivered all records up to this
-    /// local sequence number. Until then, some records of those epochs may not have reached the loop.
+    /// A local sequence number. The epochs in `complete` and `reachableComplete` have no records after this number. An
+    /// event loop must deliver all records up to this number before it relies on either property.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {

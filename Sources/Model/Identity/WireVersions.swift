@@ -40,7 +40,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let schedules: UInt8 = 4
     /// The first version in which nodes report their clocks.
     package static let clocks: UInt8 = 5
-    /// The first version in which the record that deletes a row contains the row's last value.
+    /// The first protocol version in which a row's deletion also carries the value that the row had.
     package static let formerRows: UInt8 = 5
 
     /// The first version in which one cursor entry can cover a node's messages across several restarts.
@@ -57,12 +57,13 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let contentTypes: UInt8 = 9
     /// The first version in which nodes confirm each other's changes to topics.
     package static let topicConfirmations: UInt8 = 10
-    /// The first version in which a node sends its client's rights when it opens a durable consumer on another node.
+    /// The first wire version in which a request to open a durable consumer includes the client's access rights.
     package static let consumerRights: UInt8 = 10
     /// The first wire version in which presence entries and requests say which version of the topic the sender knows.
     package static let topicVersions: UInt8 = 11
-    /// The first version that can give a recreated dead-letter topic a generation number of its own, different from
-    /// that of its source topic. See ``DeadLetterGeneration``.
+    /// The first wire version in which a dead-letter topic can be deleted and then created again with a new generation
+    /// number. In earlier versions, it always has the same generation as its source topic. See
+    /// ``DeadLetterGeneration``.
     package static let spareGenerations: UInt8 = 11
     /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12

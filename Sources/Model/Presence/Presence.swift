@@ -25,13 +25,14 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case member = 0
         /// The user is typing.
         case typing = 1
-        /// The connection answers requests in the topic. The entry's `state` is for routing, not for clients.
+        /// The connection answers requests in the topic. The entry's `state` holds the connection's address, so that
+        /// nodes can send requests to it.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. The entry's `state` is for routing, not for
-        /// clients.
+        /// The entry's connection is a member of one of the topic's queue groups. Nodes use the entry's `state` to
+        /// route messages to the member. Clients do not see `state`.
         case groupMember = 3
-        /// The entry is not about a connection: it holds the number of subscribers that the topic has on one event
-        /// loop. The `connection` field of its key identifies that event loop.
+        /// The entry holds the number of subscribers that the topic has on one event loop. In the entry's key, the
+        /// field `connection` identifies the event loop instead of a connection.
         case subscribers = 4
         /// The connection uses a durable consumer that belongs to a consumer group. The entry's `state` holds data for
         /// routing messages. Clients do not see it.
@@ -101,7 +102,7 @@ package struct PresenceEntry: Equatable, Sendable {
         self.init(user: "", since: since, state: state)
     }
 
-    /// The subscription count that this entry holds. Valid only for the kind ``PresenceScope/Kind/subscribers``.
+    /// The number of subscriptions. Use this property only on an entry of the kind ``PresenceScope/Kind/subscribers``.
     package var subscribers: Int { state.prefix(4).reduce(0) { $0 << 8 | Int($1) } }
 }
 
@@ -126,8 +127,9 @@ package struct PresenceEvent: Equatable, Sendable {
     package let node: String
     /// The id of that node.
     package let nodeID: NodeID
-    /// How many entries of this kind the topic has after the change, on all nodes together. For
-    /// ``PresenceScope/Kind/subscribers``, this counts subscriptions instead of entries.
+    /// The size of the topic's presence list after the change, across all nodes. Only entries of the same kind as the
+    /// changed entry are counted. For the kind ``PresenceScope/Kind/subscribers``, this is the number of subscriptions
+    /// instead.
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
@@ -186,7 +188,7 @@ package struct PresenceList: Equatable, Sendable {
         self.subscribers = subscribers
     }
 
-    /// Returns the list without the members that belong to a different generation of the topic.
+    /// Returns a copy of the list for the topic's current generation. Members of other generations are removed.
     ///
     /// - Parameter generation: the topic's current generation; nil if the topic does not exist.
     package func limited(to generation: UInt32?) -> PresenceList {

@@ -1,5 +1,5 @@
-/// What happens to a peer message if the destination node cannot be reached. The message is either returned to its
-/// sender, or kept and sent when the node is reachable again.
+/// Decides what happens to a message for another node when that node cannot be reached. The message is either returned
+/// to its sender, or kept until it can be sent.
 package enum ReturnPolicy: Sendable {
     /// The message is never returned.
     case never

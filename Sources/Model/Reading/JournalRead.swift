@@ -9,7 +9,7 @@ package struct JournalRead: Sendable {
     /// The approximate maximum size of the records in one answer, in bytes. The first record is returned even if it is
     /// larger.
     package let byteLimit: Int
-    /// If set, only this range of records is read. If nil, the read returns all records after the positions in `after`.
+    /// The range of records to read; nil to read all records that the peer does not have yet (see `after`).
     package let run: AbsentRange?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {
@@ -47,13 +47,13 @@ package struct JournalChunk: Sendable {
     package var next: UInt64
     /// Whether the read reached the end of the log, or of the requested range.
     package var isAtEnd: Bool
-    /// Whether the peer needs a snapshot of the cluster's metadata (the registry) before it receives `items`. This is
-    /// the case if some metadata records no longer exist in the log.
+    /// Whether the peer needs a snapshot of the registry (the cluster's metadata) before it receives `items`. A
+    /// snapshot is needed if the log no longer holds all the registry changes that the peer lacks.
     package var needsSnapshot: Bool
     /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool
-    /// Whether obsolete records were left out, such as old versions of a table row. The newer versions may come in a
-    /// later chunk. So the peer's data may be incomplete until the peer has received the rest of the log.
+    /// Whether this chunk leaves out obsolete records, such as old versions of a table row. The records that replace
+    /// them may come in a later chunk. Until then, the node that receives this chunk may have incomplete data.
     package var omitsRecords: Bool
 
     package init(

@@ -3,10 +3,12 @@
 /// Each node numbers a topic's messages from 1, in the order in which it received them. Nodes can receive messages in
 /// different orders, so a number is valid only together with the node that assigned it.
 ///
-/// The number is the sum of the latest offsets of all partitions. For example, a topic has two partitions, at offsets 2
-/// and 4. A new message in the first partition gets offset 3, so its number is 3 + 4 = 7.
+/// To number a new message, the node adds up the latest offsets of all the topic's partitions. For example, suppose
+/// that two partitions are at offsets 2 and 4. A new message in the first partition gets offset 3, so its number is 3 +
+/// 4 = 7.
 package struct Bookmark: Equatable, Sendable {
-    /// The node that assigned the number, together with the node's epoch and the topic's generation at that time.
+    /// Who assigned the number: the node, and the epoch that identifies the node's process. Also holds the topic's
+    /// generation at that time.
     package let issuer: Partition
     /// The reader has seen all messages up to this number.
     package var number: UInt64
@@ -34,14 +36,14 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After a message that this node numbered before it restarted.
+        /// The read starts after a message whose number is from before this node restarted.
         ///
         /// - The first value is the message's number.
-        /// - The second value is the epoch that the node had when it assigned the number.
+        /// - The second value is the epoch (the run of this node) in which the message got its number.
         /// - `current` is the node's id and its current epoch.
         /// - `restart` is the local sequence number of the last record before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
-        /// The read starts after a message that was just published.
+        /// After the message that has this receipt. Used to read right after a publish.
         case message(Receipt)
     }
 
@@ -53,7 +55,7 @@ package struct NumberedRead: Sendable {
 }
 
 extension Cursor {
-    /// The number of messages up to this cursor: the sum of its offsets. The sum leaves out partitions that the cursor
-    /// only marks as completely read, because the cursor has no real offsets for them.
+    /// The number of messages up to this cursor: the sum of its offsets. Partitions that are marked as completely read
+    /// are not counted, because the cursor no longer stores their offsets.
     package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
 }

@@ -7,20 +7,20 @@ package struct TopicRead: Sendable {
     /// total payload size. The first message is always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. If a message was published more than once, a queue group always gets the
-    /// copy with the earliest timestamp. This way, all nodes choose the same copy.
+    /// Whether the reader is a queue group. The log can hold several copies of a message that was published more than
+    /// once. A queue group always gets the copy with the earliest timestamp, so that all nodes choose the same copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// A message that was published twice can have a copy in two partitions. Normally, a node shows one copy and hides
-    /// the other. But a read of a single partition hides no copies. A consumer needs this when it moves to another
-    /// node: the new node must redeliver the same copy that the consumer got before.
+    /// A message that was published twice can have a copy in two partitions. Normally, a read skips one of the copies.
+    /// A read of a single partition never skips a copy. This matters when a consumer moves to another node: the new
+    /// node must redeliver the same copy that the consumer got before.
     package let partition: Partition?
-    /// Set this property if you need each message's number within the topic (``TopicPage/numbers``). For each
-    /// partition, give the last offset that the reader's event loop has seen. Include all of the topic's partitions,
-    /// even old ones.
+    /// For each partition of the topic, the last offset that the reader's event loop has seen. Must include all
+    /// partitions, even old ones. Set this property if you need each message's number within the topic
+    /// (``TopicPage/numbers``).
     package var numberedHeads: Cursor?
     /// The user whose access to table rows is checked; nil to return all rows. Applies only to the read mode `history`.
     ///
@@ -31,8 +31,7 @@ package struct TopicRead: Sendable {
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
-        /// Reads the messages that a reader at `cursor` has not seen yet, in the order in which this node received
-        /// them.
+        /// Reads the messages that come after `cursor`, in the order in which this node received them.
         ///
         /// `after` and `through` are local sequence numbers:
         /// - Records up to `after` are skipped.
@@ -40,14 +39,14 @@ package struct TopicRead: Sendable {
         case following(cursor: Cursor, after: UInt64, through: UInt64)
         /// Reads messages in timestamp order, starting after `since`. If `since` is nil, reads the newest messages.
         ///
-        /// To page backwards, set `before` to a message's stamp. The read then returns only earlier messages. This
-        /// works even if the message with that stamp no longer exists.
+        /// To get the previous page, set `before` to the stamp (time and origin) of the oldest message that you have.
+        /// This works even if that message has been deleted since.
         case history(since: ReadStart?, until: WallTime?, before: Stamp? = nil)
         /// Reads messages by their numbers (see ``Bookmark``), in the order in which this node received them.
         /// ``TopicRead/numberedHeads`` must be set.
         case numbered(NumberedRead)
-        /// Finds the cursor that corresponds to a ``ReadStart``, and lists the ranges of missing messages after that
-        /// cursor. Returns no messages.
+        /// Converts a start position (``ReadStart``) to a cursor, without reading any messages. The result also lists
+        /// the ranges of messages that are missing after that cursor.
         case resolve(ReadStart, through: UInt64)
         /// Reads the table row with this key. The result is one message, or none if the row does not exist. The read
         /// waits until this node's log contains all records up to the local sequence number `through`.
@@ -123,10 +122,10 @@ package struct TopicPage: Sendable {
     package var gaps: [Gap]
     /// Partitions in the request's cursor that this node no longer tracks because they are too old.
     package var forgotten: [Partition]
-    /// The meaning depends on the read mode:
-    /// - `following`: the reader's new cursor.
-    /// - `resolve`: the cursor to start from.
-    /// - `history`: the cursor after the last returned message.
+    /// A position in the topic. Its meaning depends on the mode of the read:
+    /// - `following`: the position from which the reader continues.
+    /// - `resolve`: the position from which the reader starts.
+    /// - `history`: the position after the last message of this page.
     package var cursor: Cursor
     /// How far the reader has got in this node's log, as a local sequence number. Used only in the mode `following`.
     package var reached: UInt64
@@ -135,8 +134,8 @@ package struct TopicPage: Sendable {
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number of the topic's newest message (see ``Bookmark``). If the read starts after a message that was just
-    /// published (`.message`), this is the number of that message instead.
+    /// The number of the topic's newest message (see ``Bookmark``). Exception: if the read starts after a given message
+    /// (`.message`), this is the number of the given message.
     ///
     /// It is nil if the read mode is not `numbered`, or if the start position is unknown.
     package var number: UInt64?

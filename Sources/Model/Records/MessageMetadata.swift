@@ -35,7 +35,10 @@ package struct MessageHeader: Equatable, Sendable {
 }
 
 /// The optional fields of a message: the content type, the headers, and the id of a session that must not receive the
-/// message. Plain JSON messages need none of these fields. A separate object keeps such messages small.
+/// message.
+///
+/// Plain JSON messages need none of these fields. The fields are in a separate object so that plain messages stay
+/// small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
     /// The headers, in the order in which the publisher sent them. A name may occur more than once.

@@ -7,8 +7,8 @@ package final class Record: Sendable {
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// How many metadata changes (such as topic creations) the same writer made before this record. A receiving node
-    /// must apply those changes first.
+    /// The number of metadata changes, such as topic creations, that this record's writer had made before it wrote this
+    /// record. A node that receives the record must apply those changes first.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.
@@ -61,7 +61,7 @@ package final class Record: Sendable {
         if case .departure = body { true } else { false }
     }
 
-    /// Returns the partition that `message` belongs to. Pass this record's own message.
+    /// Returns the partition of `message`, which must be the message that this record contains.
     package func partition(of message: Message) -> Partition {
         Partition(origin: origin, generation: message.generation)
     }
@@ -177,13 +177,14 @@ package enum TopicChange: Sendable, Equatable {
     case created(
         TopicName, generation: UInt32, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability,
         owner: String, groups: [String], settings: TopicSettings)
-    /// Changes the settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
+    /// Changes a topic's settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
     ///
-    /// A node may also write a copy of another node's change, so that peers get the new settings before this node's
-    /// next messages. The copy's revision is one lower than the original's, so the copy never overrides the original.
+    /// Sometimes a node repeats a change that another node made. This ensures that peers have the new settings before
+    /// they get the repeating node's next messages. The repeated change has the original revision minus one, so it
+    /// never overrides the original.
     ///
-    /// `owner` matters when two users create the same topic concurrently. The change takes effect only if the topic
-    /// ends up belonging to `owner`. Older nodes send nil, which matches any owner.
+    /// If two users create the same topic concurrently, only one of them becomes its owner. The change takes effect
+    /// only if that user is `owner`. Older nodes send nil for `owner`, which matches any user.
     case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings, owner: String? = nil)
     /// Deletes the topic with this name and generation, and all earlier topics with the same name.
     case destroyed(TopicName, generation: UInt32)

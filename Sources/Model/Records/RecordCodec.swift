@@ -7,9 +7,9 @@ extension Record {
 
     /// The format version in which this record is encoded.
     ///
-    /// Increase the version whenever you add something to the format. An older build then refuses to open the log.
-    /// Without a new version, that build would treat the record as damaged and skip it. It could miss an important
-    /// change, such as a topic becoming private.
+    /// Increase the version whenever you add something to the format, so that older builds refuse to open the log. If
+    /// you kept the version, an older build would treat the new records as damaged and skip them. It could then miss an
+    /// important change, such as a topic becoming private.
     private var encodedVersion: UInt8 {
         if case .topic(.changed(_, _, _, _, _?)) = body { return 3 }
         return message?.metadata == nil ? 1 : 2

@@ -9,7 +9,8 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
     private let low: Int
     private let high: Int
 
-    /// - Parameter event: nil for a table row, because a row's event is chosen by the node and not by the publisher.
+    /// - Parameter event: the message's event name. Pass nil for a table row, because the node chooses a row's event
+    ///   name, and the key must depend only on what the publisher sent.
     private init(
         topic: TopicName, publisher: String, source: String, messageID: String, event: String?, key: String?,
         payload: [UInt8]
@@ -25,16 +26,16 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
             hasher.combine(payload.count)
             payload.withUnsafeBytes { hasher.combine(bytes: $0) }
         }
-        // Get the second 64 bits by hashing one more value. The two results are independent, because a hasher's state
-        // has 256 bits.
+        // The key has 128 bits, but a hasher returns only 64. To get the other half, copy the hasher and feed the copy
+        // one more value. The two halves are independent, because a hasher has 256 bits of state.
         var extended = hasher
         extended.combine(true)
         low = hasher.finalize()
         high = extended.finalize()
     }
 
-    /// A hash that can be stored in a file. It covers all of the key's fields except the topic. Returns nil for a
-    /// message without an id.
+    /// Hashes the same fields of a message as a ``RepeatKey``, except for the topic. Unlike a ``RepeatKey``, the result
+    /// can be stored in a file. Returns nil for a message without an id.
     package static func hash(of message: Message, under secret: SipHash.Key) -> UInt64? {
         guard let messageID = message.messageID else { return nil }
         var hash = SipHash(key: secret)
@@ -49,9 +50,11 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         return hash.finalize()
     }
 
-    /// Whether two messages with the same id must also have the same content to be duplicates. This is false for
-    /// messages that the broker itself publishes, because two nodes may produce different content for one scheduled
-    /// message.
+    /// Whether the content matters when checking for duplicates. If true, two messages are duplicates only if both
+    /// their ids and their contents match.
+    ///
+    /// For messages that the broker itself publishes, the id is enough. The reason is that two nodes may produce
+    /// different content for one scheduled message.
     private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")
     }

@@ -10,11 +10,11 @@ package struct Sequenced: Sendable {
     /// True if the message must not be delivered. Such a message is a duplicate, has expired, belongs to a deleted
     /// topic, or is an old version of a row.
     package let isSilent: Bool
-    /// Whether this is a duplicate that has an earlier timestamp than the copy that arrived first. Ordinary subscribers
-    /// skip it like any duplicate, but queue groups receive it.
+    /// Whether this message is a duplicate with an earlier timestamp than the copy that this node received first.
+    /// Ordinary subscribers skip it like any duplicate, but queue groups receive it.
     ///
-    /// Copies can arrive in a different order on each node. Queue groups therefore choose the copy by its timestamp, so
-    /// that all nodes make the same choice.
+    /// Queue groups must choose the same copy of a message on every node. They choose by timestamp, because the order
+    /// of arrival can differ between nodes.
     package let isEarlierCopy: Bool
     /// Whether the record is a placeholder for messages of a memory topic that this node will never receive. Its offset
     /// is that of the last lost message.
@@ -39,8 +39,8 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     ///   - transition: how the record changed a topic's definition; nil if it did not.
-    ///   - replacedReaders: for a table row, the users who could read its previous version on this node. If nil, the
-    ///     message's `row.former` is used instead.
+    ///   - replacedReaders: if the record replaces a table row, the users who could read the old row on this node. Pass
+    ///     nil to use the former readers that the message itself lists (`row.former`).
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
         isEarlierCopy: Bool = false, isLost: Bool = false, isSyncDeferred: Bool = false,
@@ -58,8 +58,8 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// For a table row, the users who could read its previous version on this node. If this property is nil, the access
-    /// check uses the message's `row.former` instead.
+    /// If the record replaces a table row, the users who could read the old row on this node. Nil means that the access
+    /// check must take the old readers from the message's `row.former`.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
     /// The message's number within its topic, counted in order of arrival at this node (see ``Bookmark``). It is set
@@ -85,19 +85,19 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this process must write its own record of the message, even if the message is a duplicate. This matters
-    /// when the original came from another node, or from before a restart.
+    /// Whether to write a new record even if the message is a duplicate of one that was published on another node, or
+    /// before this node restarted.
     ///
-    /// It is true for the acknowledgement level `replicated`, because a process can count replicas only for its own
-    /// records.
+    /// True if the publisher waits for the acknowledgement level `replicated`. A node can count the replicas of a
+    /// record only if the node wrote that record itself, since its last restart.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
     /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
-    /// Topics other than `topic` whose permissions decide who may read the message. A peer gets their current settings
-    /// before it gets the message.
+    /// Additional topics whose permissions decide who may read the message. The node sends the current settings of
+    /// these topics to a peer before it sends the message.
     package var governingTopics: [TopicName] = []
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?
@@ -137,7 +137,7 @@ package struct Receipt: Equatable, Sendable {
     package let partition: Partition
     package let offset: UInt64
     package let time: HybridTime
-    /// The acknowledgement must wait until the record with this local sequence number is durable. The value is 0 if the
+    /// The local sequence number of the record that must be durable before the publish is acknowledged. It is 0 if the
     /// message is a duplicate and the original is already durable.
     package let sequence: UInt64
     /// Whether the message is a duplicate. If so, the partition, offset and time are those of the original.

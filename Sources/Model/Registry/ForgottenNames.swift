@@ -23,15 +23,17 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 
 /// A metadata record for a purge: the operation that makes all nodes forget the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
-    /// From now on, all nodes forget the names of deleted topics. This also applies to topics that are deleted later.
+    /// The purge has begun. From now on, nodes keep only a hash of each deleted topic's name, whether the topic was
+    /// deleted before or after this record.
     case begun
     /// The fingerprint of a deleted topic's name, and the last generation that was deleted. Only snapshots contain this
     /// record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 
-/// The deleted topics whose names were purged. Each takes 16 bytes: a hash of the name (its fingerprint), and the
-/// generation that the topic had when it was last deleted.
+/// A compact record of the deleted topics whose names were purged. For each topic, it keeps 16 bytes: a hash of the
+/// name (the *fingerprint*), and the topic's last generation number. A topic gets a new generation number each time it
+/// is created.
 struct ForgottenNames: Equatable, Sendable {
     private struct Item: Equatable, Sendable {
         let high: UInt64
@@ -46,8 +48,8 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// Maps fingerprints (hashes) to the topic names that this node still knows. A peer that has forgotten a name sends
-    /// only the fingerprint, and this node looks up the name here.
+    /// The topic names that this node still knows, by fingerprint (hash). A peer that has purged a name can send only
+    /// its fingerprint. This table turns the fingerprint back into the name.
     private var known: [TopicFingerprint: TopicName] = [:]
 
     /// Returns the generation that the topic had when it was last deleted, or 0 if the fingerprint is not in this set.
@@ -77,7 +79,7 @@ struct ForgottenNames: Equatable, Sendable {
             buckets[bucket][index].ended = max(buckets[bucket][index].ended, ended)
             return
         }
-        // By default, a full array doubles its capacity. Growing by an eighth saves memory.
+        // Grow a full array by only an eighth, to save memory. Swift would double its capacity.
         if buckets[bucket].count == buckets[bucket].capacity {
             buckets[bucket].reserveCapacity(buckets[bucket].count + buckets[bucket].count / 8 + 2)
         }

@@ -3,8 +3,8 @@
 /// Every topic stores its creator's groups, and each record that is decoded contains a new copy of that list. Without
 /// sharing, a user with many groups could fill the memory by creating topics.
 struct GroupLists: Equatable, Sendable {
-    /// The maximum size of the set `lists`. When the set is full, it is emptied. This does not affect the topics that
-    /// already share a list.
+    /// The maximum number of lists to remember. At this limit, all of them are forgotten. Topics that already share a
+    /// list continue to share it.
     private static let limit = 1_024
 
     private var lists: Set<[String]> = []

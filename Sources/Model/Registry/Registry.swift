@@ -105,8 +105,10 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// When a schedule was created; zero if the schedule was removed. This time is later than the creation time of
-    /// every topic that the node knew when it created the schedule.
+    /// When a schedule was created; zero if the schedule was removed.
+    ///
+    /// You can safely compare this time with a topic's creation time. If the node already knew the topic when it
+    /// created the schedule, the topic's time is earlier.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time
@@ -166,7 +168,7 @@ package struct Registry: Equatable, Sendable {
 
 // The methods that forget (purge) the names of deleted topics.
 extension Registry {
-    /// Whether a purge has ever been started. If so, the registry forgets the names of deleted topics.
+    /// Whether the registry has ever started a purge. A purge removes the names of deleted topics from the registry.
     package var isPurged: Bool { forgotten != nil }
 
     /// The number of deleted topics whose names the registry no longer stores.
@@ -210,8 +212,8 @@ extension Registry {
         return forgotten?.name(fingerprint)
     }
 
-    /// The records that tell another node which deleted topic names this node has forgotten. A snapshot includes them,
-    /// so that the other node forgets the same names.
+    /// The records that describe this node's purge. A purge replaces the names of deleted topics with hashes. A
+    /// snapshot includes these records, so that the node that receives it purges the same names.
     package var purges: [PurgeRecord] {
         guard let forgotten else { return [] }
         return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }
@@ -241,8 +243,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// Usually empty. A new topic's messages can reach this node before the record that creates the topic. In that
-    /// case, this cursor holds the last offsets of those messages.
+    /// The last offsets of the messages that reached this node before the record that creates their topic. This is
+    /// rare, so the cursor is usually empty.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

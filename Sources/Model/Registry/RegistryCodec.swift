@@ -24,8 +24,8 @@ extension TopicEntry {
 extension TopicEntry.Generation {
     /// Writes the generation's number and a byte of flags. The flags say which parts follow:
     /// - 1: the creation.
-    /// - 2: one set of settings without an `owner`. These are the topic's initial settings if they are known. Initial
-    ///   settings are written with the stamp of the creation.
+    /// - 2: the topic's initial settings, with the stamp of the creation. If those are unknown, this part is the first
+    ///   settings change that has no `owner`.
     /// - 4: a list of the settings changes that have an `owner`.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }
@@ -118,8 +118,11 @@ extension Stamp {
 extension Registry {
     /// Encodes all topics and members, sorted.
     ///
-    /// Older format versions lack some parts, so these parts are optional: removed members (`withDepartures`),
-    /// schedules (`withSchedules`), and the fingerprints of deleted topics (`withPurges`).
+    /// Three flags add sections that older format versions do not have:
+    ///
+    /// - `withDepartures` adds the members that were removed from the cluster.
+    /// - `withSchedules` adds the schedules.
+    /// - `withPurges` adds the hashes that replace the names of deleted topics.
     package func encode(
         into writer: inout ByteWriter, withDepartures: Bool, withSchedules: Bool = false, withPurges: Bool = false
     ) {

@@ -3,17 +3,18 @@
 ///
 /// A topic that is deleted and then created again gets a new generation number. Deleting a generation also deletes all
 /// earlier ones. Conflicts are resolved as follows:
-/// - Concurrent creations: the earliest (time, origin) wins. It determines the owner, kind, durability and initial
-///   settings.
-/// - Concurrent settings changes: the highest (revision, time, origin) wins. A change is ignored if it names a
-///   different owner than the winning creation.
+/// - If two nodes create the topic concurrently, the creation with the lowest (time, origin) wins. It determines the
+///   owner, kind, durability and initial settings.
+/// - If two nodes change the settings concurrently, the change with the highest (revision, time, origin) wins.
+/// - Each change of settings records who owned the topic. The change is ignored if the winning creation has a different
+///   owner.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
-    /// Both cases have the size of a single pointer.
+    /// The contents of the entry. To save memory, each case takes up only one pointer.
     private enum Storage: Equatable {
-        /// The usual case: the topic has not changed since its creation, and all earlier generations are deleted. The
-        /// whole entry can then be derived from the definition.
+        /// The usual case: nobody has changed the topic since it was created, and all earlier topics with this name are
+        /// deleted. Storing the topic's definition is then enough.
         case unchanged(TopicDefinition)
         indirect case general(TopicName, ended: UInt32, [Generation], live: TopicDefinition?)
     }
@@ -25,12 +26,12 @@ package struct TopicEntry: Equatable, Sendable {
         /// The settings with which the topic was created. Nil if this node has not seen the record that created the
         /// topic, or if the settings have been replaced since.
         var initialSettings: TopicSettings?
-        /// Changes to the topic's settings, newest first. Each change names the user who owned the topic when the
-        /// change was made. The list keeps only the newest change for each owner.
+        /// Changes to the topic's settings, newest first. Each change records who owned the topic at the time. The list
+        /// keeps only the newest change for each owner.
         ///
-        /// There can be several owners if two users create the topic at the same time, because the nodes then briefly
-        /// disagree. Only the change that names the current owner takes effect. The other changes are kept, because a
-        /// creation record that arrives late can still replace the owner.
+        /// If two users create the topic at the same time, the nodes briefly disagree about the owner. Only the change
+        /// that was made under the current owner takes effect. The others are kept because the owner can still change:
+        /// this node may yet learn that another user created the topic first.
         var changes: [Settings] = []
     }
 
@@ -43,12 +44,14 @@ package struct TopicEntry: Equatable, Sendable {
         package let groups: [String]
     }
 
-    /// A topic's settings. If several nodes change them concurrently, `revision` and `stamp` decide which change wins.
+    /// A topic's settings. If several nodes change them concurrently, the change with the highest `revision` wins. If
+    /// the revisions are equal, the later `stamp` wins.
     package struct Settings: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
         package let value: TopicSettings
-        /// Who owned the topic when the change was made; nil if the change applies regardless of the owner.
+        /// Who owned the topic when these settings were changed. The change applies only if this user is still the
+        /// owner. If nil, the change applies whoever the owner is.
         package let owner: String?
     }
 
@@ -70,7 +73,8 @@ package struct TopicEntry: Equatable, Sendable {
         }
     }
 
-    /// The highest deleted generation; 0 for none.
+    /// The newest generation of the topic that has been deleted; 0 if there is none. A topic gets a new generation each
+    /// time it is created.
     package var ended: UInt32 {
         switch storage {
         case .unchanged(let live): live.generation - 1
@@ -97,8 +101,9 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The entry as a list of changes, for use in a snapshot. Another node can rebuild the entry from this list. Each
-    /// change keeps its original stamp (time and origin), except for a deletion, which gets a placeholder.
+    /// Returns the changes from which another node can rebuild this entry. They are sent in a snapshot.
+    ///
+    /// Each change keeps its original stamp (time and origin). A deletion gets a placeholder stamp instead.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -106,9 +111,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // The change that creates the topic needs settings, but the original settings may be gone. Use the
-                // current ones. The defaults would be unsafe: the receiving node would treat a private topic as public
-                // until the real settings arrive.
+                // Use the topic's current settings, because this node may no longer have the original ones. Do not use
+                // the default settings: the receiving node would treat a private topic as public until the real
+                // settings arrive.
                 let settings = generation.settings
                 changes.append(
                     (
@@ -118,8 +123,8 @@ package struct TopicEntry: Equatable, Sendable {
                         creation.stamp
                     ))
             }
-            // The changes are listed newest first, so that the receiving node never uses outdated settings, not even
-            // briefly.
+            // Send the newest change of the settings first. The receiving node then ignores the older changes, so it
+            // never uses outdated settings, not even briefly.
             for settings in generation.changes {
                 changes.append(
                     (
@@ -133,8 +138,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation number to use when the topic is next created. The number never exceeds `UInt32.max`. Once that
-    /// generation is deleted, the topic cannot be created again.
+    /// The generation number to use when the topic is next created. Generations end at `UInt32.max`. After the topic
+    /// with that last generation is deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.
@@ -175,8 +180,8 @@ package struct TopicEntry: Equatable, Sendable {
         for generation in other.generations { merge(generation) }
     }
 
-    /// Replaces the entry's own definition with the given object, if the two are equal. Sharing one object saves
-    /// memory.
+    /// Stores `definition` in place of the entry's current definition, if the two are equal. The caller and the entry
+    /// then share one object, which saves memory.
     mutating func share(_ definition: TopicDefinition) {
         guard definition == live else { return }
         switch storage {
@@ -185,7 +190,8 @@ package struct TopicEntry: Equatable, Sendable {
         }
     }
 
-    /// Deletes a generation and all earlier ones.
+    /// Marks the topic's generation `number`, and all earlier generations, as deleted. A topic gets a new generation
+    /// each time it is created.
     mutating func end(_ number: UInt32) {
         guard number > ended else { return }
         self = TopicEntry(name: name, ended: number, generations: generations.filter { $0.number > number })
@@ -227,8 +233,8 @@ extension TopicEntry.Generation {
     /// The current settings; nil if this node does not have the record that created the topic.
     fileprivate var settings: TopicSettings? { change?.value ?? initialSettings }
 
-    /// The change that set the current settings. Nil if the settings were never changed, or if this node does not have
-    /// the record that created the topic.
+    /// The update that the topic's current settings come from. Nil if the topic still has its initial settings, or if
+    /// this node does not have the record that created the topic.
     fileprivate var change: TopicEntry.Settings? {
         guard let creation else { return nil }
         return changes.first { $0.owner == nil || $0.owner == creation.owner }
@@ -243,8 +249,8 @@ extension TopicEntry.Generation {
         add(other.changes)
     }
 
-    /// Records changes to the topic's settings. Each change can name the user who owned the topic at the time. For each
-    /// owner, only the change with the highest revision is kept.
+    /// Adds `others` to the stored changes of the topic's settings. A change can name the user who owned the topic when
+    /// the change was made. Of all changes that name the same owner, only the one with the highest revision is kept.
     mutating func add(_ others: [TopicEntry.Settings]) {
         var owners: Set<String?> = []
         changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }
@@ -272,7 +278,8 @@ package struct Stamp: Hashable, Comparable, Sendable {
         self.origin = origin
     }
 
-    /// A placeholder stamp for topic deletions in a snapshot. The real stamp of a deletion is not kept.
+    /// A snapshot does not store when or where a topic was deleted. So every deletion in a snapshot gets this
+    /// placeholder stamp.
     package static let snapshotDeletion = Stamp(
         time: .zero, origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)))
 

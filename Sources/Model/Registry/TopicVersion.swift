@@ -7,7 +7,7 @@
 ///
 /// The type is a class, so that an optional version has the size of a pointer.
 package final class TopicVersion: Equatable, Sendable {
-    /// The current generation. If the topic does not exist, the last deleted one.
+    /// The topic's generation. For a deleted topic, this is the generation that it had when it was deleted.
     private let generation: UInt32
     /// The stamp of the creation; nil if the topic does not exist.
     private let creation: Stamp?
@@ -42,14 +42,15 @@ package final class TopicVersion: Equatable, Sendable {
     package func isReached(by entry: TopicEntry?) -> Bool {
         if generation <= entry?.ended ?? 0 { return true }
         guard let own = entry.map(TopicVersion.init(of:)), own.generation == generation, let creation,
-            // Of two concurrent creations, the earlier one wins.
+            // If two nodes created the topic at the same time, the earlier creation wins and counts as the newer
+            // version.
             let ownCreation = own.creation, ownCreation <= creation
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // Two nodes created the topic at the same time, and the earlier creation won. The sender knows only the
-        // creation that lost, so its change to the settings may never take effect here. It is therefore enough that
-        // this node has received that change, or a newer one.
+        // Two nodes created the topic at the same time, and the earlier creation won. The sender has changed the
+        // settings of the topic that lost, so the change may never be applied on this node. Check only that this node
+        // has received the change, or a newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }

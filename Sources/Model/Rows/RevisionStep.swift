@@ -1,8 +1,8 @@
 /// How much a write increases the revision number of a row or of a topic's settings.
 ///
 /// When two writes conflict, the higher revision wins. A write that revokes access must win against an ordinary write.
-/// So revoking access increases the revision by a large step, while an ordinary write adds 1. Older versions of Roost
-/// also compare revisions, so they choose the same winner.
+/// So revoking access increases the revision by a large step, while an ordinary write adds 1. This also works on nodes
+/// that run an older release of Roost, because they too let the higher revision win.
 package enum RevisionStep: Sendable {
     /// An ordinary write, which does not revoke anyone's access.
     case write
@@ -23,10 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`, so that the owner's
-        // write wins. An ordinary user must not be able to catch up by revoking access many times. So once the revision
-        // is halfway to that multiple, such a user's removal adds only 1. Catching up then takes about 500 billion
-        // writes.
+        // An ordinary user must not overtake the owner by revoking access many times. The owner's revocation jumps to
+        // the next multiple of `ownerStep`. So a user gets the large `userStep` only until the revision is halfway to
+        // that multiple. The other half takes about 500 billion writes that each add 1.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

@@ -1,6 +1,7 @@
 /// Why a publisher cannot write a row.
 package enum RowRefusal: Error, Equatable, Sendable {
-    /// The table's permissions, or the row's list of allowed readers, forbid this change.
+    /// The table's permissions or the row's list of readers do not allow the write. The value says whether the write
+    /// would have created, updated or deleted the row.
     case forbidden(RowEvent)
     /// The row to delete does not exist, or is hidden from the publisher.
     case unknown
@@ -9,18 +10,21 @@ package enum RowRefusal: Error, Equatable, Sendable {
 }
 
 extension RowDraft {
-    /// Checks the publisher's rights, and returns the row's next version. `known` is the row's newest version so far.
-    /// `isEnd` is true if the write deletes the row.
+    /// Checks the publisher's rights, and returns the version that this write gives the row.
+    ///
+    /// - Parameters:
+    ///   - known: the row's newest version so far; nil if there is none.
+    ///   - isEnd: whether the write deletes the row.
     package func version(after known: RowHead?, isEnd: Bool) -> Result<RowVersion, RowRefusal> {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // Refuse to overwrite a row that the publisher may not read. If the publisher may not create rows either,
-        // answer as if the row did not exist (`.create`). That keeps the row's existence secret.
+        // Refuse to overwrite a row that the publisher may not read. A publisher who may not create rows gets
+        // `.forbidden(.create)`. A missing row gives the same error, so this publisher cannot tell that the row exists.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
-        // The table's owner can delete any row, even without the right to read it. Otherwise, any user could block a
-        // key forever by creating a row that is hidden from the owner.
+        // The table's owner can delete any row, even a row that the owner may not read. Otherwise any user could occupy
+        // a key forever, by creating a row with that key and hiding it from the owner.
         if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
         let next: RowReaders?
         switch readers {
@@ -34,9 +38,8 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // If `isHidden` is true here, the table's owner is deleting a row without being allowed to read it. Treat that
-        // like a write that removes readers from the row. Such a write gets a much higher revision, so that a
-        // concurrent write cannot undo it.
+        // A write that removes readers from the row gets a much higher revision, so that a concurrent write cannot undo
+        // it. The same applies when the table's owner deletes a row that the owner may not read (`isHidden`).
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
@@ -47,8 +50,8 @@ extension RowDraft {
         writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
     }
 
-    /// Whether the table's owner can definitely read a row that has these `readers`. The check ignores groups, because
-    /// only the owner's token lists them, and that token is not available here.
+    /// Whether the table's owner can certainly read a row that has these `readers`. Access through a group does not
+    /// count, because the owner's groups are unknown here: they are listed only in the owner's token.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
         !owner.isEmpty && readers?.users.contains(owner) ?? true
     }

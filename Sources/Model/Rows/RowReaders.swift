@@ -23,8 +23,8 @@ package struct RowReaders: Equatable, Sendable {
         return ordered
     }
 
-    /// Whether the user or one of the user's groups is listed. Anonymous users and users of other applications
-    /// (``Principal/isForeign``) match only by group.
+    /// Whether `users` contains the user, or `groups` contains one of the user's groups. For anonymous users and users
+    /// of other applications (``Principal/isForeign``), only `groups` is checked.
     package func include(_ principal: Principal) -> Bool {
         (!principal.isAnonymous && !principal.isForeign && users.contains(principal.user))
             || principal.groups.contains { groups.contains($0) }
@@ -42,16 +42,17 @@ package struct RowReaders: Equatable, Sendable {
     }
 }
 
-/// The users and groups that could read earlier versions of a row. When a new version takes away their access, they are
-/// told to delete their copy.
+/// The users and groups that could read earlier versions of a row. If one of these readers loses access in a new
+/// version, the node tells that reader to delete its copy of the row.
 package enum FormerReaders: Equatable, Sendable {
     case nobody
     case some(RowReaders)
     /// Everybody who may read the table.
     case everybody
 
-    /// Returns a copy that also includes `readers`, the readers of another version of the row. Pass nil if everybody
-    /// could read that version.
+    /// Returns these former readers plus `readers`.
+    ///
+    /// - Parameter readers: who could read another version of the row; nil if everybody could.
     package func adding(_ readers: RowReaders?) -> FormerReaders {
         guard let readers else { return .everybody }
         switch self {
@@ -59,8 +60,8 @@ package enum FormerReaders: Equatable, Sendable {
         case .everybody: return .everybody
         case .some(let known):
             let all = known.union(readers)
-            // If the combined list is too long, keep only `readers`. Falling back to `.everybody` would reveal the
-            // row's key to users who never had access to the row.
+            // If `all` is too long to store, keep only `readers`. Do not return `.everybody` instead: that would reveal
+            // the row's key to users who never had access to the row.
             let isShort =
                 all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
             return isShort ? .some(all) : .some(readers)

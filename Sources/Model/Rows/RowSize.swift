@@ -36,17 +36,17 @@ extension RowVersion {
     }
 }
 
-/// A node holds a limited number of rows. This type computes how much of that limit a row uses: a row with a long key
-/// or many readers counts as several rows.
+/// Computes how much a row counts toward the node's limit on the number of rows. A row with a long key or many readers
+/// counts as several rows.
 package enum RowSize {
-    /// A row counts as one more row for every 256 bytes of memory that its key and its readers' names use.
+    /// A row's weight grows by 1 for every 256 bytes of memory used by its key and the names of its readers.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.
     ///
     /// The weight never increases when a client deletes the row, removes readers or changes the value. Such a write
-    /// does need more memory, because it copies the current readers to the list of former readers. But the weight
-    /// includes that memory in advance.
+    /// copies the current readers to the list of former readers. The weight already includes the memory for this copy,
+    /// even before the copy is made.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

@@ -1,11 +1,11 @@
 /// The extra fields of a message that writes a table row. The message's key identifies the row, and the payload is the
 /// row's value. The payload `null` deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The row's revision number, starting at 1. Each write adds 1 to the highest revision that the publishing node
-    /// knows. A write that revokes access adds more: see ``RevisionStep``.
+    /// The row's revision number, starting at 1. The node that accepts a write takes the row's highest known revision
+    /// and adds 1. It adds more if the write revokes access: see ``RevisionStep``.
     ///
-    /// A publisher may repeat a write on another node, or after the node has restarted. Such a duplicate gets revision
-    /// 0, so that it cannot replace the original.
+    /// A write is stored twice if the publisher retries it on another node, or on a node that has restarted. The second
+    /// copy gets revision 0, so that it cannot replace the first.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -86,8 +86,7 @@ package enum RowEvent: String, Sendable {
 package struct RowDraft: Sendable {
     /// How the row's readers change.
     package enum Readers: Sendable {
-        /// Keeps the row's current readers. If the row does not exist yet, everybody who may read the table will be
-        /// able to read it.
+        /// The row's readers stay the same. A new row is visible to everybody who may read the table.
         case kept
         /// Replaces the row's readers. With nil, everybody who may read the table can read the row.
         case changed(RowReaders?)

@@ -33,8 +33,9 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
     /// counts towards these limits for another 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. The time of removal
-    /// is rounded down to the hour. The id itself can never be reused.
+    /// How long the id of a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. The period
+    /// begins at the start of the hour in which the schedule was removed. Even after this period, the id cannot be
+    /// reused.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {
@@ -104,8 +105,8 @@ package enum ScheduleChange: Equatable, Sendable {
 package struct ScheduleEntry: Equatable, Sendable {
     /// The schedule; nil if it was removed.
     package private(set) var schedule: Schedule?
-    /// The time and origin of the record that created the schedule. Once the schedule is removed, the stamp comes from
-    /// the earliest removal record instead.
+    /// The time and origin of the record that created the schedule. If the schedule was removed, the stamp describes
+    /// the record that removed it. If several records removed it, the earliest one counts.
     package private(set) var stamp: Stamp
     /// The schedule's creator, which is kept after the schedule is removed. It is nil if this node has received only
     /// the removal record.
@@ -144,9 +145,9 @@ package struct ScheduleEntry: Equatable, Sendable {
 
     /// The changes from which a node can rebuild this entry, including its ``user``.
     ///
-    /// A removed schedule needs two changes. The first is the removal, which has no field for the user. So the second
-    /// creates a dummy schedule that holds the user. The dummy never runs, because a removal overrides every creation.
-    /// Older builds can read this format too.
+    /// A removed schedule needs two changes, because a removal has no field for the user. The first change is the
+    /// removal. The second creates a dummy schedule, only to store the user. The dummy never runs, because a removal
+    /// overrides even a later creation. Older builds can read this format too.
     func checkpointChanges(id: String) -> [ScheduleChange] {
         guard schedule == nil, let user else { return [snapshotChange(id: id)] }
         let placeholder = Schedule(

@@ -9,11 +9,12 @@ struct ScheduleUsage: Equatable, Sendable {
     /// Counts existing schedules and removed schedules.
     struct Counts: Sendable {
         private(set) var live = 0
-        /// How many schedules were removed in each hour. The dictionary grows by at most one entry per hour.
+        /// The number of removed schedules, keyed by the hour of their removal (in hours since 1970). The dictionary
+        /// grows by at most one entry per hour.
         private var removals: [Int64: Int] = [:]
 
-        /// Counts the schedules that exist now, plus those that were removed after `time`. Removals are recorded by the
-        /// hour. Those in the same hour as `time` are not counted.
+        /// Counts the schedules that exist now, plus the schedules that were removed after `time`. Only the hour of
+        /// each removal is stored, so the count leaves out removals in the same hour as `time`.
         func ids(since time: WallTime) -> Int {
             let oldest = Self.hour(of: time)
             var total = live
@@ -32,8 +33,9 @@ struct ScheduleUsage: Equatable, Sendable {
         private static func hour(of time: WallTime) -> Int64 { time.milliseconds / 3_600_000 }
     }
 
-    /// Always true, so that comparing two schedule registries ignores their usage counts. Two nodes can have the same
-    /// schedules but different counts, because a node does not always know who created a removed schedule.
+    /// Always true, so that the usage counts play no part when two schedule registries are compared. Registries with
+    /// the same schedules can have different counts: one node may know who created a removed schedule, while another
+    /// does not.
     static func == (left: ScheduleUsage, right: ScheduleUsage) -> Bool { true }
 
     func counts(of user: String) -> Counts { users[user] ?? Counts() }

@@ -11,7 +11,7 @@ package struct Calendar: Sendable {
     package static let adoptionDelay: Duration = .seconds(600)
 
     private let adoptionDelay: Duration
-    /// The difference between the calendar's time and the monotonic clock, in milliseconds.
+    /// The number of milliseconds to add to the monotonic clock to get the current date and time.
     private var offset: Int64
     private var jump: Jump?
 
@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of this calendar. The value is 0, except after a jump of the
-    /// system's clock that the calendar has not accepted yet.
+    /// How many milliseconds the system's clock is ahead of this calendar; normally 0. When the system's clock jumps,
+    /// the two differ until the calendar adopts the new time.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

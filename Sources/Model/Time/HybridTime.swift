@@ -29,7 +29,7 @@ package struct HybridTime: Hashable, Comparable, Sendable {
 /// Creates strictly increasing timestamps. The clock advances with wall time, and also when a peer sends a later
 /// timestamp.
 package struct HybridClock: Sendable {
-    /// The furthest that a peer's timestamp can move this clock ahead of wall time.
+    /// The clock moves forward when a peer sends a later timestamp, but never more than this far ahead of wall time.
     package static let maximumDrag: Duration = .milliseconds(500)
 
     /// The last timestamp that was created or received.

@@ -1,13 +1,13 @@
-/// Chooses the generation number of a dead-letter topic. If a topic is deleted and created again, this number
-/// distinguishes the new topic from the old one.
+/// Chooses the generation number of a dead-letter topic. A topic gets a new generation each time it is deleted and
+/// created again.
 ///
 /// The *source* is the topic that the dead letters come from. Normally the dead-letter topic has the same generation as
-/// its source, for example 3. Suppose that an admin deletes only the dead-letter topic. Its replacement needs a new
-/// number, but 4 is reserved for the next generation of the source. So each generation of the source has a block of
-/// spare numbers, and the replacement takes one of those.
+/// its source, for example 3. Suppose that an admin deletes only the dead-letter topic. The next dead-letter topic
+/// needs a new number. It cannot take 4, which will be needed when the source reaches generation 4. So it takes a spare
+/// number. Each generation of the source has its own block of spare numbers.
 ///
-/// As a result, dead letters from different generations of the source never share a number, even if the nodes cannot
-/// reach each other.
+/// As a result, two generations of the source never use the same dead-letter generation, even if the nodes cannot reach
+/// each other.
 package enum DeadLetterGeneration {
     private static let spares: Range<UInt32> = (1 << 30)..<(1 << 31)
     private static let blockSize: UInt32 = 1_024
@@ -15,11 +15,11 @@ package enum DeadLetterGeneration {
     /// Returns the generation for a new dead-letter topic.
     ///
     /// - Parameters:
-    ///   - source: the generation of the source topic.
+    ///   - source: the generation of the topic that the dead letters come from.
     ///   - lowest: the lowest generation that the dead-letter topic can have. All lower ones are deleted.
-    ///   - startsSpares: whether the dead-letter topic may start to use spare numbers (see ``DeadLetterGeneration``).
-    ///     Pass false while any live node runs an older build. That node could later pick a spare number that is
-    ///     reserved for another generation of the source topic.
+    ///   - startsSpares: whether the dead-letter topic may switch to the spare generation numbers that
+    ///     ``DeadLetterGeneration`` describes. Pass false while any live node runs an older build. Older builds do not
+    ///     know which spare numbers are reserved, and could later pick a wrong one.
     package static func next(forSource source: UInt32, lowest: UInt32, startsSpares: Bool) -> UInt32 {
         if lowest < spares.lowerBound, source < spares.lowerBound, lowest <= source || !startsSpares {
             return max(lowest, source)
@@ -28,8 +28,8 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Takes the generation of a dead-letter topic. Returns the newest generation of the source topic that the dead
-    /// letters can come from.
+    /// Converts the generation of a dead-letter topic to a generation of its source topic. The dead letters come from
+    /// the returned generation or an older one.
     static func source(of generation: UInt32) -> UInt32 {
         spares.contains(generation) ? (generation - spares.lowerBound) / blockSize : generation
     }

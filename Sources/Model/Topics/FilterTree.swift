@@ -76,8 +76,8 @@ package struct FilterTree<Value> {
     fileprivate struct Node {
         /// The filters that are stored in this tree node. For example, the node for `a/b` stores the filter `a/b/#`.
         ///
-        /// As long as the node has no children, it also stores longer filters, such as `a/b/+/d`. When the node has
-        /// more than `bucketSize` filters, it creates children and moves the longer filters to them.
+        /// A node without children also stores longer filters, such as `a/b/+/d`. Once it holds more than `bucketSize`
+        /// filters, it creates children and moves the longer filters into them.
         var filters: [TopicFilter: Value] = [:]
         var children: [TopicLevel: Node] = [:]
 
@@ -85,8 +85,8 @@ package struct FilterTree<Value> {
 
         var allFilters: [TopicFilter] { filters.keys + children.values.flatMap(\.allFilters) }
 
-        /// Returns the filter's level at `depth`. This level says in which child node the search continues. Returns nil
-        /// if the filter has no more levels, or only `#`. Such a filter is stored in the current node.
+        /// Returns the filter's level at `depth`, which selects the child node to visit next. Returns nil if the filter
+        /// belongs in the current node: either it has no more levels, or only `#` remains.
         private static func next(of filter: TopicFilter, at depth: Int) -> TopicLevel? {
             guard depth < filter.levels.count, filter.levels[depth] != .rest else { return nil }
             return filter.levels[depth]

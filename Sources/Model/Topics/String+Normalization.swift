@@ -20,21 +20,22 @@ extension String {
         return first.withUTF8 { first in second.withUTF8 { first.lexicographicallyPrecedes($0) } }
     }
 
-    /// Whether this text sorts before `other` when both are normalized. Unlike `<`, this is a total order, which a
-    /// binary search needs.
+    /// Whether this text sorts before `other` when both are normalized. Unlike `<`, this method defines a total order,
+    /// which a binary search needs.
     ///
-    /// `<` has a flaw: it skips normalization if one text is a byte prefix of the other. That can give the wrong answer
-    /// when combining marks follow the prefix, because normalization may reorder them. With `<`, three texts can
-    /// therefore form a cycle, in which each sorts before the next.
+    /// With `<`, three texts can form a cycle: a < b, b < c and c < a. The cause is that `<` skips normalization if one
+    /// text is a byte prefix of the other. But normalization can change the result, because it may reorder combining
+    /// marks.
     package func precedes(_ other: String) -> Bool {
         let (count, otherCount) = (utf8.count, other.utf8.count)
         guard count != otherCount else { return self < other }
         let longer = count > otherCount ? utf8 : other.utf8
         let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // `<` can be wrong only if the longer text has a combining mark at the position where the shorter text ends.
-        // Combining marks start at U+0300, so their first byte is at least 0xCC.
+        // `next` is the byte of the longer text at the point where the shorter text ends. `<` can be wrong only if a
+        // combining mark starts there. Combining marks are U+0300 or higher, so their first byte is at least 0xCC.
         guard next >= 0xCC else { return self < other }
-        // Append a NUL to both texts, so that neither is a prefix of the other.
+        // `<` skips normalization if one text is a prefix of the other. After a NUL is appended to both, neither is a
+        // prefix.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")
         return terminated < otherTerminated
     }

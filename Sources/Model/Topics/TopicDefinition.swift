@@ -70,8 +70,11 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
-    /// Whether somebody else has taken over the topic's name. True if the topic was deleted and then created again
-    /// after `time`, with an owner other than `user`.
+    /// Whether another user has taken the topic's name from `user`. True if all of these hold:
+    ///
+    /// - This topic replaces a deleted topic of the same name.
+    /// - It was created after `time`.
+    /// - Its owner is not `user`.
     package func isTakenOver(after time: HybridTime, from user: String) -> Bool {
         generation > 1 && created > time && owner != user
     }
@@ -120,7 +123,7 @@ package struct PermissionMask: Equatable, Sendable {
     /// All valid bits.
     package static let allBits: UInt32 = (1 << 21) - 1
 
-    /// Returns nil if an invalid bit is set.
+    /// Returns nil if `rawValue` has a bit that is not in ``allBits``.
     package init?(rawValue: UInt32) {
         guard rawValue & ~Self.allBits == 0 else { return nil }
         self.rawValue = rawValue

@@ -55,7 +55,7 @@ extension TopicName {
         return name
     }
 
-    /// Whether this name was too long, so that ``init(escaping:)`` had to shorten it.
+    /// Whether ``init(escaping:)`` produced this name by shortening a name that was too long.
     package var isShortened: Bool {
         text.utf8.count > Self.maximumLength - 4 && text.utf8.suffix(Self.hashSuffixLength).starts(with: "%~".utf8)
     }

@@ -176,8 +176,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     /// Returns a simpler filter that matches at least the same names. It keeps the first `count` levels and replaces
     /// the rest with `#`. For example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// The levels before the first wildcard are always kept. If `#` would replace fewer than two levels, the filter is
-    /// returned unchanged.
+    /// If more than `count` levels come before the first wildcard, it keeps all of those. The filter stays unchanged if
+    /// it has no wildcard, or if fewer than two levels are left to replace.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)
@@ -223,8 +223,10 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     private typealias Bytes = UnsafeBufferPointer<UInt8>
 
-    /// Whether a valid filter matches a name. The function compares bytes, because slicing strings is too slow: 200 ns
-    /// per level, and one message may be checked against many filters.
+    /// Whether a valid filter matches a name.
+    ///
+    /// The function works on bytes for speed, because one message can be checked against many filters. Slicing strings
+    /// would cost 200 ns for each level of the name.
     private static func matches(_ filter: Bytes, _ name: Bytes, areComposed: Bool) -> Bool {
         func level(of text: Bytes, from start: Int) -> Bytes {
             var end = start

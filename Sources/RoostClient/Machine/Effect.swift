@@ -54,9 +54,9 @@ package enum Delivery: Sendable {
 package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// Replaces the subscriber's cursor for a table. The new offsets can be lower than the old ones if the client has
-    /// reconnected to a node that is behind. That node sends the missing row versions once it has caught up.
+    /// Replaces the subscriber's read position in a table. The position can move backwards if the client has
+    /// reconnected to a node that lacks the latest writes. That node sends those writes once it has received them.
     case replaced(topic: String, Offsets)
-    /// These partitions are removed from the cursor.
+    /// Removes these partitions of `topic` from the cursor.
     case removed(topic: String, partitions: [String])
 }

@@ -88,8 +88,9 @@ package struct Machine {
     private static let pingInterval = Duration.seconds(15)
     /// The reconnect delay returns to its minimum once a connection has lasted this long.
     private static let backoffResetAfter = Duration.seconds(5)
-    /// The minimum time between token renewals. The client renews its token when the node warns that it is about to
-    /// expire. A short-lived token triggers that warning immediately, which would cause an endless loop of renewals.
+    /// The minimum time between token renewals. The node warns the client shortly before a token expires, and the
+    /// client then renews the token. For a short-lived token, the warning comes at once. Without this minimum, the
+    /// client would renew such tokens nonstop.
     private static let minRenewalInterval = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discoveryInterval = Duration.seconds(30)

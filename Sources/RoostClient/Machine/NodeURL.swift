@@ -84,11 +84,11 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
 
     package var description: String { "\(isSecure ? "wss" : "ws")://\(authority)\(target)" }
 
-    /// Returns the URLs of the cluster's nodes that this client can probably reach. `self` is the address of the
-    /// current node.
+    /// Returns the URLs of the cluster's nodes that this client can probably reach. `self` is the URL to which the
+    /// client is connected.
     ///
-    /// - If `self` is a public address, private addresses are left out.
-    /// - If the path of `self` is not `/live`, the client is behind a proxy, and the result is empty.
+    /// - If `self` is a public address, nodes with private addresses are left out.
+    /// - If `self` has a path other than `/live`, the client must be using a proxy. The result is then empty.
     func memberURLs(_ members: [JSONView]) -> [NodeURL] {
         guard target == "/live" || target.hasPrefix("/live?") else { return [] }
         let urls = members.compactMap { member -> NodeURL? in

@@ -22,7 +22,8 @@ struct Request {
     /// The encoded message.
     let text: [UInt8]
     let deadline: Duration
-    /// Whether the request is sent at most once.
+    /// If true, the request fails when the connection drops before the response arrives. The client does not send it
+    /// again.
     let isSentOnce: Bool
     /// Whether the request is sent without expecting a response.
     let isFireAndForget: Bool
@@ -35,8 +36,8 @@ struct Request {
 
 /// The queued and in-flight requests, in call order.
 ///
-/// One bad request could make every node close the connection. If the client kept resending it, no other request would
-/// succeed. The client finds the bad request as follows:
+/// A bad request can cause the node to close the connection. If the client resent that request after every reconnect,
+/// no other request would succeed. The client finds the bad request as follows:
 ///
 /// 1. When a connection drops, the client counts one failed attempt for each request in flight.
 /// 2. After `isolateAfterAttempts` failed attempts, a request is sent alone. From then on, only the bad request keeps
@@ -50,8 +51,9 @@ struct Outbox {
     static let maxInFlight = 1_000
     /// Close codes that report a client error: a protocol violation, or a frame with an invalid type, encoding or size.
     static let clientErrorCodes: Set<Int> = [1002, 1003, 1007, 1009]
-    /// After this many failed attempts, a request is sent while no other request is in flight. An attempt fails if the
-    /// connection drops before the answer arrives.
+    /// After this many failed attempts, the client sends a request alone, with no other request in flight. This shows
+    /// whether that request is what makes the connection drop. An attempt fails if the connection drops before the
+    /// answer arrives.
     static let isolateAfterAttempts = 2
     /// After this many failed attempts, the client gives up on a request.
     static let maxAttempts = 8
@@ -87,8 +89,8 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func dequeue() -> Request? {
         guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
-        // A request that has failed repeatedly must be sent alone. Checking the first in-flight request is enough,
-        // because such a request is never in flight with others.
+        // A request that has failed repeatedly must be the only one in flight. So if such a request is in flight, it is
+        // the first entry of `inFlight`, and there is no need to check other entries.
         if let other = inFlight.first?.value,
             max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
         {

@@ -26,12 +26,12 @@ struct ServerSubscription {
 /// offsets.
 struct SubscriptionRequest {
     enum Purpose {
-        /// Starts the subscription for a new subscriber. `isShared` is true if other subscribers may receive the same
-        /// messages.
+        /// Subscribes on the server for a new subscriber. `isShared` is true if other subscribers in this client may
+        /// need some of the same messages.
         case start(SubscriberID, isShared: Bool)
         /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
         case getNewestCursor(SubscriberID)
-        /// Subscribes again, starting where the subscriber that is furthest behind left off.
+        /// Subscribes again. The subscription starts at the position of the slowest subscriber.
         case resume
     }
 

@@ -64,8 +64,8 @@ struct Subscriber {
     /// Replaces the subscriber's cursor for a table after a reconnect. If the topic is not a table, does nothing and
     /// returns false.
     ///
-    /// The cursor moves back if the new node is behind the previous one. The new node sends the missing row versions
-    /// when it gets them.
+    /// The cursor moves back if the client has reconnected to a node that lags behind. When that node catches up, it
+    /// sends the client the row versions after the new cursor.
     mutating func resetTableCursor(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         cursors[topic] = [:]
@@ -96,8 +96,9 @@ struct Subscriber {
     enum EventStatus {
         /// The subscription has already received the message.
         case alreadyReceived
-        /// The message is new. `gap` describes any messages that are missing before it. `shouldDeliver` is true if the
-        /// message matches the filters and is not a duplicate.
+        /// The subscription has not seen this offset before. `gap` describes any messages that are missing before it.
+        /// `shouldDeliver` is false if the filters reject the message, or if a copy already arrived from another
+        /// partition.
         case new(gap: Gap?, shouldDeliver: Bool)
     }
 
@@ -134,8 +135,9 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // The application may already have received another copy of this message, through an earlier subscription. That
-        // is the case if the position of a known copy is at or before the `since` cursor.
+        // `known` holds the positions of the copies of this message that the client has seen. If the `since` cursor
+        // covers one of those positions, the application has already received the message through an earlier
+        // subscription.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset
@@ -189,8 +191,8 @@ extension Event {
         hasher.combine(topic)
         hasher.combine(user)
         hasher.combine(messageID)
-        // A client may use one id for different messages, for example if its ids come from a simple counter. So include
-        // the content in the hash. This is not needed for ids that a node generated, which are unique.
+        // Hash the content too, because a client may use the same id for different messages, for example if its ids
+        // come from a simple counter. Skip the content if a node generated the id, because such ids are unique.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)

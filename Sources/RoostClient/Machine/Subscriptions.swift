@@ -6,10 +6,9 @@ import JSON
 /// one *subscription* on the node. Two subscriptions *overlap* if they may match the same topic, such as `orders/new`
 /// and `orders/+`.
 ///
-/// A node keeps one read position per topic and connection, shared by all subscribers. A new subscriber that starts
-/// from its own cursor moves that position, so the others could miss messages. To prevent this, the client then
-/// resubscribes from the earliest cursor of any subscriber. Each subscriber skips the messages that it has already
-/// received.
+/// For each topic, the node keeps only one read position for the whole connection. If a new subscriber moved that
+/// position to its own cursor, the other subscribers could miss messages. So the client resubscribes from the earliest
+/// cursor of any subscriber. Each subscriber skips the messages that it has already received.
 struct Subscriptions {
     /// The maximum number of attempts to resume after a temporary error, for example if the node does not know the
     /// topic yet. The client tries twice per second.
@@ -32,13 +31,14 @@ struct Subscriptions {
     /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
     /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
-    /// Subscriptions that are waiting to be resumed. If two subscriptions can match the same topic, the client resumes
-    /// them one after the other. Resuming moves the topic's read position on the node, so the order matters. If the
-    /// client sent both requests at once, the node could process them in either order.
+    /// Subscriptions that are waiting for their turn to be resumed. If two subscriptions can match the same topic, the
+    /// client resumes them one at a time. The order matters, because each request moves the topic's read position on
+    /// the node. If the client sent both requests at once, the node could process them in either order.
     private var queuedResumes: [String] = []
-    /// The subscriptions that the node may now be serving from the wrong position. This can happen when a new
-    /// subscriber starts from its own cursor. The client ignores the messages of these subscriptions until it has
-    /// subscribed again from the correct position.
+    /// The subscriptions whose messages the client ignores until it has subscribed again from the correct position.
+    ///
+    /// The node keeps only one read position for subscribers that share a topic. A new subscriber with its own cursor
+    /// can move that position, which is then wrong for the others.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -82,8 +82,8 @@ struct Subscriptions {
         guard let subscriber = subscribers[id], !subscriber.isPaused else { return }
         subscribers[id]?.isPaused = true
         queuedSubscribers.removeAll { $0 == id }
-        // Do not unsubscribe a subscriber that uses presence, because this client would then leave the topic's member
-        // list.
+        // If the subscriber uses presence, keep its subscription open. Unsubscribing would remove this client from the
+        // topic's member list.
         if subscriber.options.presence || paused.contains(id) { return }
         subscribers[id]?.isLive = false
         paused.append(id)
@@ -114,8 +114,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // The code below resumes each topic's subscription. That is enough for a subscriber that already has a cursor.
-        // So remove such subscribers from the queue, except for the paused ones.
+        // A queued subscriber that has a cursor will start when the code below resumes its topic. So remove it from the
+        // queue, unless it is paused.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {
@@ -317,9 +317,9 @@ struct Subscriptions {
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // All subscribers of a topic share one read position. Subscribing without `since` would move that position
-            // to the end, and the other subscribers would miss messages. So ask for the topic's newest offsets instead,
-            // and start this subscriber there.
+            // The node keeps one read position for all of this client's subscribers to the topic. A `subscribe` without
+            // `since` would move that position to the end, and the other subscribers would miss messages. So send
+            // `get-topic` instead, to learn the newest offsets. The new subscriber starts at those offsets.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {
@@ -328,11 +328,12 @@ struct Subscriptions {
         }
     }
 
-    /// Called after a subscriber has left `topic`. Sends every subscription that overlaps with `topic` to the node
-    /// again.
+    /// Called after a subscriber has unsubscribed from `topic`. Subscribes again to every topic or wildcard that
+    /// overlaps with `topic`.
     ///
-    /// On the node, overlapping subscriptions share one read position, and the subscriber that left may have moved it.
-    /// Subscribing again resets the position to the earliest cursor of the remaining subscribers.
+    /// This is necessary because the node keeps only one read position for overlapping subscriptions. The departed
+    /// subscriber may have moved that position. Subscribing again resets it to the earliest cursor of the remaining
+    /// subscribers.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -450,9 +451,9 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The response has one cursor for all subscribers, but this subscriber may have read more or less than
-                // the others. So use only the entries that mark a partition as fully read (`Offsets.complete`). These
-                // entries are true for every subscriber.
+                // These subscribers share one response, but each may have read up to a different offset. So ignore the
+                // ordinary offsets in the response's cursor. Apply only the entries that mark a partition as fully read
+                // (`Offsets.complete`), because they hold for all subscribers.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }
@@ -549,8 +550,8 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the subscriptions that may overlap with `topic`, including the subscription to `topic` itself. Two
-    /// subscriptions overlap if some topic name matches both. `topic` may be a wildcard.
+    /// Returns the subscriptions that may receive the same messages as `topic`, which is a topic name or a filter with
+    /// wildcards. The result includes the subscription to `topic` itself. Subscriptions of queue groups are left out.
     private func overlapping(_ topic: String) -> [String] {
         let candidates: [String]
         let isWildcardTopic = isWildcard(topic)
@@ -593,9 +594,9 @@ struct Subscriptions {
         }
     }
 
-    /// Handles `CURSOR_TOO_OLD`. A cursor holds one offset per partition, and the error message names the partitions
-    /// that the node has forgotten. This method removes those partitions from the subscribers' cursors, and reports a
-    /// gap for each. Returns whether it removed any.
+    /// Handles the error `CURSOR_TOO_OLD`, whose message names the partitions that the node has forgotten. Removes the
+    /// offsets of those partitions from the subscribers' cursors, and reports a gap for each partition. Returns whether
+    /// any offset was removed.
     private mutating func dropExpiredOffsets(_ topic: String, _ error: RoostError, _ context: inout MachineContext)
         -> Bool
     {

@@ -11,7 +11,7 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
     case certificateNotTrusted
     /// The node requires a client certificate.
     case certificateRequired
-    /// The TLS handshake failed for another reason.
+    /// The TLS handshake failed, but not because of an untrusted or missing certificate.
     case handshakeFailed(String)
     /// The file with certificate authorities cannot be read.
     case authoritiesUnreadable(file: String)

@@ -43,7 +43,7 @@ actor Driver {
     private var connectionCount = 0
     /// One future for each connection that is open or closing. It completes when that connection has closed.
     private var openConnections: [Int: EventLoopFuture<Void>] = [:]
-    /// Completes when the last message has been written to the socket.
+    /// Completes when all messages sent so far have been written to the socket.
     private var written: EventLoopFuture<Void>?
     private var wakeUp: (deadline: Duration, timer: Scheduled<Void>)?
     private var pendingEffects = CircularBuffer<Effect>()

@@ -51,7 +51,8 @@ package final class Inbox: Sendable {
     /// Queues a notice of lost messages. Returns true if delivery must pause because the queue is full.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Queues a change of the cursor. It takes effect after the application has read all earlier items.
+    /// Queues a change to the cursor. The cursor changes only after the application has read all earlier items in the
+    /// queue.
     ///
     /// - Returns: true if delivery must pause because the queue is full.
     package func put(_ update: CursorUpdate) -> Bool {
@@ -121,7 +122,8 @@ package final class Inbox: Sendable {
         }
     }
 
-    /// Waits until there may be a new item, or the task is cancelled.
+    /// Waits until an item arrives, the inbox ends or the task is cancelled. The wait can also end early, so the caller
+    /// must check again for items.
     private func wait() async {
         await withTaskCancellationHandler {
             await withCheckedContinuation { reader in

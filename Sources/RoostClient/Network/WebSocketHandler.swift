@@ -6,7 +6,8 @@ final class WebSocketHandler: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    /// A connection event. Reported on the channel's event loop, until ``close()`` is called.
+    /// Something that happened on the connection. The handler reports these events on the channel's event loop. It
+    /// reports none after you call ``close()``.
     enum SocketEvent {
         case opened
         case received([UInt8])

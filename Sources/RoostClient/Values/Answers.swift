@@ -96,7 +96,7 @@ public struct Member: Sendable, Equatable {
     }
 }
 
-/// The members of a topic, and the changes since the previous update.
+/// A presence update for a topic: who the members are now, and what has changed since the previous update.
 public struct Presence: Sendable, Equatable {
     /// All members, in the order in which they joined. Empty if there are more than 200.
     public var members: [Member]

@@ -65,8 +65,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that means "this partition has been read completely". The same is then true of all older
-    /// partitions that the same node wrote in the topic. (A node starts a new partition after each restart.)
+    /// A special offset that marks a partition as completely read. A node starts a new partition in a topic after each
+    /// restart. This offset also marks that node's older partitions in the topic as completely read.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -86,8 +86,8 @@ extension Offsets {
         }
     }
 
-    /// Given that the partition `last` is fully read, returns whether `partition` counts as fully read too. All of
-    /// these must be true:
+    /// Whether a client that has read all of the partition `last` has also read all of `partition`. This is the case if
+    /// all of these are true:
     /// - The same node wrote both partitions.
     /// - `partition` is not newer than `last`.
     /// - The topic was not deleted and created again between the two.

@@ -140,8 +140,8 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     }
 }
 
-// `Codable` support. A value is encoded as objects, arrays and scalars rather than as JSON text, so that any encoder or
-// decoder can handle it.
+// `Codable` support. The encoder receives the value's objects, arrays and scalars, not JSON text. So this works with
+// encoders and decoders of any format.
 extension JSONValue {
     private struct MemberKey: CodingKey {
         let stringValue: String
@@ -216,7 +216,7 @@ extension JSONValue {
 }
 
 extension Date {
-    /// Parses ISO 8601, with or without fractions of a second.
+    /// Parses a date and time in ISO 8601 format. Fractions of a second are optional.
     init?(roost text: String) {
         let style = Date.ISO8601FormatStyle(includingFractionalSeconds: text.contains("."))
         guard let date = try? style.parse(text) else { return nil }

@@ -17,9 +17,9 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // The node has no authentication configured, so it cannot verify the token. If anonymous clients are
-            // admins, a forged token gains nothing, so accept its claims unverified. This lets an existing Centrifugo
-            // application run unchanged.
+            // The node has no authentication configured, so it cannot verify the token. Accept the token's claims
+            // anyway, but only if anonymous clients are admins. In that case, forging a token gives an attacker no
+            // extra rights. This lets an existing Centrifugo application run unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }
@@ -33,8 +33,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // If no keys are configured for Centrifugo connection tokens, this token was verified with the node's keys.
-            // So it is a regular Roost token, and its `topics` claim applies.
+            // Apply the `topics` claim if this is a regular Roost token. That is the case if Centrifugo connection
+            // tokens have no keys of their own, because the node's keys then verified the token.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

@@ -49,8 +49,9 @@ package struct Authentication: Sendable {
         anonymous = anonymousRole.map { Principal(user: "", roles: [$0]) }
     }
 
-    /// Whether the node ignores tokens and treats all clients as anonymous, because no authentication is configured.
-    /// Many clients always send a token, and refusing it would lock them out.
+    /// Whether the node ignores tokens and treats all clients as anonymous. True if anonymous clients are allowed and
+    /// the node has no way to verify a token. Many clients always send a token, so refusing tokens would lock those
+    /// clients out.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
     /// Authenticates a token that a client sends after the connection was opened.
@@ -94,8 +95,8 @@ package struct Authentication: Sendable {
 
     /// Whether anonymous requests with this `Host` header are accepted. They are accepted in three cases:
     ///
-    /// - The host name is known.
-    /// - The request comes from a page of an allowed origin.
+    /// - The host is listed in ``hosts``, or is an IP address or `localhost`.
+    /// - The request comes from a web page whose origin is allowed.
     /// - The request has no `Origin` header (the client is not a web page), and the host name has no dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }

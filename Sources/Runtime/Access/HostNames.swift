@@ -19,9 +19,11 @@ package struct HostNames: Sendable {
         self.names = Set(names.map(Self.canonical))
     }
 
-    /// Whether a `Host` header has a known name, an IP address or `localhost`.
+    /// Whether a request with this `Host` header is accepted. The host must be one of the configured names, an IP
+    /// address or `localhost`.
     ///
-    /// Browsers always send `Host`, so requests without it are accepted.
+    /// A request without the header is accepted too. It cannot come from a browser, because browsers always send
+    /// `Host`.
     package func contains(_ host: String?) -> Bool {
         guard let host, !host.isEmpty, !names.contains("*") else { return true }
         let name = Self.canonical(host)

@@ -18,8 +18,8 @@ package struct LoginThrottle: Sendable {
     /// How long a failure counter is kept after its last failure. It can be dropped sooner if there are too many
     /// counters (see `capacity`).
     package static let failureLifetime: Duration = .seconds(900)
-    /// The maximum number of failure counters in `recent`. When the limit is reached, the counters in `older` are
-    /// dropped, and those in `recent` move to `older`.
+    /// The maximum number of failure counters in each of the two tables, `recent` and `older`. When `recent` is full,
+    /// it replaces `older`, and a new `recent` starts empty.
     package static let capacity = 10_000
 
     private enum Key: Hashable {

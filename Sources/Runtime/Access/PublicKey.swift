@@ -4,8 +4,8 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// An algorithm that identifies the type of the key. For example, every RSA key has the value `rs256`. The key also
-    /// works with the other algorithms of the same ``TokenAlgorithm/family``.
+    /// The type of the key, represented by one of the algorithms that use this type. For example, every RSA key has
+    /// `rs256` here, but works with all algorithms of that ``TokenAlgorithm/family``.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 

@@ -11,7 +11,7 @@ package struct TokenParties: Equatable, Sendable {
     /// The value that `iss` must have; nil if the claim is not checked.
     let issuer: String?
 
-    /// An empty string counts as nil, as in Centrifugo.
+    /// Sets the required audience and issuer. An empty string turns that check off, as in Centrifugo.
     package init(audience: String? = nil, issuer: String? = nil) {
         self.audience = audience == "" ? nil : audience
         self.issuer = issuer == "" ? nil : issuer

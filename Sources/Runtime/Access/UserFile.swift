@@ -64,8 +64,8 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Returns the principal with only those roles and groups that the users file lists for the user. Changes nothing
-    /// if the user is not in the file, or if the file makes the user an admin.
+    /// Removes from the principal all roles and groups that the users file does not list for this user. Returns the
+    /// principal unchanged if the user is not in the file, or is an admin according to the file.
     func restricting(_ principal: Principal) -> Principal {
         guard let user = users[principal.user], !user.roles.contains(AccessPolicy.admin) else { return principal }
         return Principal(

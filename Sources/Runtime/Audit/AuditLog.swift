@@ -20,10 +20,11 @@ package final class AuditLog: Sendable {
     private let quota = Mutex(AuditQuota())
     private let early = Mutex<EarlyEntries?>(nil)
 
-    /// Copies of the first audit entries after startup, kept in case they must be written again.
+    /// Copies of the first audit entries after startup, kept in case the originals are deleted.
     ///
-    /// Suppose the cluster deleted `$audit` while this node was down. At startup the node does not know that yet, and
-    /// writes new entries to `$audit`. When it learns of the deletion, it deletes the topic, including the new entries.
+    /// Suppose the cluster deleted the topic `$audit` while this node was down. After startup, the node still writes
+    /// new entries to that topic. Then it learns of the deletion and deletes the topic too. The copies let it write the
+    /// new entries again.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -51,11 +52,11 @@ package final class AuditLog: Sendable {
         if isRecorded { write(entry, text, at: now) }
     }
 
-    /// Does the periodic work of the audit log. Call it once per second.
+    /// Does the periodic work of the audit log. Call it once per second. There are two tasks:
     ///
-    /// When a user exceeds the audit quota, further actions are counted instead of being logged one by one. This method
-    /// writes the counts to `$audit`. It also restores entries that were lost when `$audit` was deleted (see
-    /// `EarlyEntries`).
+    /// - Write summaries to the topic `$audit`. When a user exceeds the audit quota, the user's further actions are
+    ///   only counted. A summary reports that count.
+    /// - If `$audit` was deleted while this node was down, write the entries since startup again. See `EarlyEntries`.
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
@@ -86,8 +87,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // Reading a topic needs permission from both the topic's settings and the user's roles. Give everybody
-                // read permission here, so that the roles alone decide.
+                // Only a user's roles should decide whether the user may read the audit log. But the topic's settings
+                // are checked too, so they must allow everybody to read.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
@@ -103,8 +104,10 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Just after startup, this node may write entries to `$audit` without knowing that the topic was deleted. Such
-    /// entries are lost. This method writes them again, from the copies in `early`.
+    /// Writes the audit entries in `early` again if they were lost.
+    ///
+    /// Just after startup, this node may not know yet that `$audit` was deleted. Entries that it writes to the deleted
+    /// topic are lost, so it keeps copies in `early`.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

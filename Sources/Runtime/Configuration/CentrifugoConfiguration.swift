@@ -43,7 +43,7 @@ package struct CentrifugoConfiguration: Sendable {
     }
 
     /// Reserves the topic prefix of each Pusher app, so that Centrifugo clients cannot reach the app's topics through a
-    /// namespace. An empty prefix is not reserved: an app without a prefix shares its topics with all clients.
+    /// namespace. If an app has no prefix, its topics stay open to all clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

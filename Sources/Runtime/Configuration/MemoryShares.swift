@@ -1,8 +1,8 @@
 import Broker
 import Journal
 
-/// Divides a node's memory among the kinds of stored data. Each kind needs a limit, because a node that runs low on
-/// memory frees it by closing connections, and that frees no stored data.
+/// Divides a node's memory among the kinds of stored data. When memory runs low, the node can close connections, but
+/// that does not shrink the stored data. So each kind of data needs its own limit.
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
@@ -15,8 +15,8 @@ package struct MemoryShares {
     private static let topicBytes = 1_200
     /// The extra memory that a topic needs for each additional event loop.
     private static let topicBytesPerLoop = 130
-    /// The memory allowance for one row, in bytes. A larger row counts as several rows towards the row limit (see
-    /// `RowSize`).
+    /// The bytes of memory budgeted for one table row. A row with a long key or many readers needs more, so it counts
+    /// as several rows towards the row limit (see `RowSize`).
     private static let rowBytes = 800
     /// The bytes needed to remember one message id.
     private static let messageIDBytes = 256
@@ -30,7 +30,7 @@ package struct MemoryShares {
     package let topics: Int
     /// The soft limit on the number of table rows: ``SequencerSettings/rows``.
     package let rows: Int
-    /// The most message ids that the node remembers: ``SequencerSettings/capacity``.
+    /// The maximum number of message ids that the node remembers (see ``SequencerSettings/capacity``).
     package let messageIDs: Int
     /// The soft limit on the memory of the log's index, in bytes: ``LogThread/Settings/indexBytes``.
     package let indexBytes: Int
@@ -44,18 +44,18 @@ package struct MemoryShares {
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
-        // `topics` is a soft limit: users with few topics may exceed it by 25%. Even with that excess, the total must
-        // stay below `topicCeiling`, so that admins can still create topics.
+        // Keep `topics` at or below 3/4 of `topicCeiling`, the hard limit. Users with few topics may exceed `topics` by
+        // 25%, and even then there must be room left for admins to create topics.
         topics = min(ShardSettings().topics.limit, topicCeiling / 4 * 3)
-        // Rows may use 1/8 of the memory. Users with few rows may exceed the row limit by 25%, so set that limit to
-        // 1/10 (1/10 × 1.25 = 1/8).
+        // Rows may use 1/8 of the memory. The limit `rows` is only 1/10, because users with few rows may exceed it by
+        // 25% (1/10 × 1.25 = 1/8).
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
-        // The index may use 1/4 of the memory. Users with few messages may exceed the index limit by 25%, so set that
-        // limit to 1/5 (1/5 × 1.25 = 1/4).
+        // The index may use 1/4 of the memory. It can grow 25% beyond `indexBytes`, so set `indexBytes` to 1/5 (1/5 ×
+        // 1.25 = 1/4).
         indexBytes = bytes / 5
-        // Allow at least 4 MiB. The cluster purges the names of deleted topics only when they take about 4 MB, so with
-        // a lower limit the purge would never start.
+        // Allow at least 4 MiB. The cluster does not purge the names of deleted topics until they take up about 4 MB.
+        // With a lower limit, they would never reach that size.
         deletedNameBytes = max(bytes / 32, 4 << 20)
         consumers = min(ShardSettings().consumers.limit, bytes / Self.bytesPerConsumer)
         consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)

@@ -6,8 +6,8 @@ extension NodeConfiguration {
     package struct Limits: Sendable, Equatable {
         /// The maximum size of a message; default 1 MiB.
         package private(set) var messageBytes = 1 << 20
-        /// The node's memory limit in bytes; nil for no limit. Above it, the node closes the connections that use the
-        /// most memory. The default is three quarters of the memory that the process may use.
+        /// The node's memory limit in bytes; nil for no limit. If the node exceeds this limit, it closes the
+        /// connections that use the most memory. The default is three quarters of the memory available to the process.
         package private(set) var memoryBytes: Int? = Limits.defaultMemoryBytes
         /// The maximum number of connections to the node; default 100,000.
         package private(set) var connections = 100_000

@@ -45,7 +45,7 @@ package struct NodeConfiguration: Sendable {
     /// Files with public keys: PEM or JSON Web Key Sets.
     package let authKeyFiles: [String]
     package let usersFile: String?
-    /// The role of clients without a token; nil if they are refused.
+    /// The role that a client without a token gets; nil if the node refuses such clients.
     package private(set) var anonymousRole: String?
     /// The role for tokens that have no `roles` claim; default `user`.
     package let tokenRole: String
@@ -129,7 +129,8 @@ package struct NodeConfiguration: Sendable {
         case json
     }
 
-    /// Reads the layers in order of precedence, fills in defaults and validates everything.
+    /// Reads the settings, fills in defaults and validates everything. Each layer is one source of settings, such as
+    /// the command line or a file. If several layers have the same setting, the first one wins.
     package init(_ layers: [SettingLayer], hostName: String, cores: Int) throws(ConfigurationError) {
         let reader = SettingReader(layers: layers)
         given = Dictionary(

@@ -99,8 +99,10 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    /// Reads a section of named entries, such as the Pusher apps, and flattens each entry. A nested key becomes
-    /// `outer.inner`, and a list becomes one comma-separated string. Only the keys in `lists` may hold a list.
+    /// Reads a section of the configuration that has named entries, such as the Pusher apps. Returns each entry's name
+    /// and its settings as strings. A nested setting gets the key `outer.inner`. A list is joined with commas.
+    ///
+    /// `lists` names the settings whose value may be a list.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {

@@ -25,8 +25,8 @@ package final class DirectoryLock: Sendable {
             throw .inUse(process: Self.process(in: opened))
         }
         let text = Array("\(getpid())\n".utf8)
-        // Ignore a full disk. The process id in the file is only used in the error message that a second process shows
-        // when it finds the directory locked.
+        // Write the process id to the lock file, but do not fail if the disk is full. The id is needed only for an
+        // error message: a second process shows it when it finds the directory locked.
         guard ftruncate(opened, 0) == 0, pwrite(opened, text, text.count, 0) == text.count || errno == ENOSPC else {
             let error = StorageError.system("cannot write \(name)")
             close(opened)

@@ -31,8 +31,9 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// It wakes the consumer even if another urgent element is already queued. That other element may have come from
-    /// ``enqueue(_:_:)``, whose caller may not have called ``wake()`` yet.
+    /// An urgent element that is already in the queue does not prove that the consumer was woken: a caller of
+    /// ``enqueue(_:_:)`` may not have called ``wake()`` yet. So this method wakes the consumer for every urgent
+    /// element.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -58,7 +59,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         return (true, wasWakeRequested)
     }
 
-    /// Whether an element is queued that is urgent enough to wake the consumer.
+    /// Whether the queue holds an element that is urgent enough to wake the receiving thread.
     package var hasUrgentElement: Bool {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
@@ -67,13 +68,13 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// How urgently an element needs the consumer's attention. The least urgent case comes first.
     package enum Urgency: Comparable {
-        /// Never wakes the consumer. The consumer gets the element when it next wakes up, either for an urgent element
-        /// or at its deadline.
+        /// The element does not wake the consumer. It waits until the consumer wakes up for another reason: an urgent
+        /// element or a deadline.
         case sometime
-        /// Normally wakes the consumer. But a consumer that is about to wake up anyway can ask to be woken only for
-        /// more urgent elements (see ``drain(until:wakingAbove:)``).
+        /// Wakes the consumer, unless the consumer has asked to be woken only for more urgent elements. See
+        /// ``drain(until:wakingAbove:)``.
         case soon
-        /// Wakes the consumer, unless the consumer has asked to be woken only for elements with the highest urgency.
+        /// Wakes the receiving thread, unless that thread is waiting only for ``now`` elements.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -85,8 +86,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Waits until an urgent element arrives or the deadline passes. Then removes and returns all elements, in order.
     ///
-    /// - Parameter wakeThreshold: an element ends the wait only if its urgency is above this threshold. If the deadline
-    ///   is near, pass a higher threshold, so that the thread wakes up less often.
+    /// - Parameter wakeThreshold: only elements that are more urgent than this end the wait. A thread that will reach
+    ///   its deadline soon anyway can pass a higher value, to avoid an extra wakeup.
     package func drain(until deadline: MonotonicTime, wakingAbove wakeThreshold: Urgency = .sometime) -> [Element] {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }

@@ -39,8 +39,8 @@ extension LogLoop {
         reportCounters()
     }
 
-    /// Examines the segments that could not be read, and reports any damage. The error may have come from a normal read
-    /// or from the background check (scrub).
+    /// Examines the segments in which a read has failed, and reports any damage. This covers both normal reads and the
+    /// reads of the background check (scrub).
     mutating func examine() {
         do { report(try log.examineSuspects()) } catch { observer.notify(.maintenanceFailed(error)) }
     }

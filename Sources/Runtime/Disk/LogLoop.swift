@@ -18,8 +18,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// Some publishers wait until their record is synced to disk. This is the local sequence number of the newest such
-    /// record that has been written.
+    /// The local sequence number of the newest written record whose publisher waits for a disk sync.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -33,8 +32,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of non-urgent records. A record is not urgent if no publisher is waiting for it.
-    /// The value is `.distantFuture` while no such records are arriving.
+    /// When to write the next batch of background records, which are records that no publisher is waiting for. The
+    /// value is `.distantFuture` once such records have stopped arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The maximum time that the log thread sleeps. This bounds the delay of commands that are queued without waking
@@ -42,8 +41,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// The maximum time that one iteration of the loop spends answering reads. The requests in `surveys` have a
-    /// separate time limit of the same length.
+    /// How long one iteration of the loop may spend answering reads. It may spend the same time again on ``SurveyRead``
+    /// requests, which ask where messages are on disk.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -133,9 +132,10 @@ struct LogLoop: ~Copyable {
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// Returns the level of urgency that a command must exceed to wake the sleeping log thread.
+    /// Decides which commands wake the log thread from its next sleep. A command wakes the thread only if it is more
+    /// urgent than the returned value.
     ///
-    /// If the thread will wake up within `writeDelay` anyway, fewer commands wake it:
+    /// The value is higher if the thread will wake up within `writeDelay` anyway. In that case:
     ///
     /// - A new record wakes the thread only if the publisher is waiting for the record to be synced.
     /// - A completed sync wakes the thread only if a publisher is waiting for that sync, or if another sync is due.
@@ -161,8 +161,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // `syncDelay` starts when a record arrives, not when it is written. These records may already have waited up to
-        // `writeDelay` in the queue, so subtract that time.
+        // A record must be synced within `syncDelay` of its arrival. The records in `batch` may already have spent up
+        // to `writeDelay` in the queue, so subtract that time.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -260,7 +260,8 @@ struct LogLoop: ~Copyable {
         compactAt = .zero
     }
 
-    /// Sends the notice `recovered` once all pending records are written and the disk has free space.
+    /// Ends a stall, in which the log cannot write, and notifies the observer. Does nothing until all pending records
+    /// are written and the disk has free space.
     private mutating func reportRecovery() {
         guard isStalled, pending.isEmpty, !log.isShortOfSpace else { return }
         isStalled = false
@@ -285,7 +286,8 @@ struct LogLoop: ~Copyable {
         observer.notify(.failed(error))
     }
 
-    /// Answers the queued lookups of where messages are stored, in order, until ``readTimeLimit`` is reached.
+    /// Answers the queued surveys in order, for at most ``readTimeLimit``. A *survey* asks where a topic's messages are
+    /// on disk.
     private mutating func answerSurveys() {
         hasPostponedSurveys = false
         guard !surveys.isEmpty else { return }
@@ -335,9 +337,11 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt found no message at the disk position given by the index. Either
-    ///   the message has just been moved, or it is damaged. The second attempt runs on the log thread, so nothing can
-    ///   move the message meanwhile. If that attempt fails too, the message is damaged.
+    /// Reads a page of a topic and passes it to `reply`, now or later.
+    ///
+    /// - Parameter isRetry: true if an earlier attempt did not find a message at its position on disk. That message was
+    ///   either moved or damaged. A retry reads on the log thread, where nothing can move the message during the read.
+    ///   So if the retry fails too, the message is damaged.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {

@@ -23,7 +23,7 @@ package final class LogThread: Sendable {
         case stalled(StorageError)
         /// A sync has been running for longer than this duration. Publishes must be refused until it completes.
         case slow(Duration)
-        /// All queued records are written, and no sync is slow.
+        /// The log works normally again after `stalled` or `slow`. All queued records are written.
         case recovered
         /// A sync failed. The log accepts nothing more until the node restarts.
         case failed(StorageError)
@@ -53,9 +53,9 @@ package final class LogThread: Sendable {
         /// Batching avoids waking the log thread for each record, which costs more than the write itself. There is no
         /// delay for an isolated record, or when a publisher is waiting for a sync.
         package var writeDelay: Duration = .milliseconds(25)
-        /// How long a record may stay unsynced if no publisher is waiting for the sync; default 50 ms. For example, a
-        /// publisher does not wait if its acknowledgement level is `accepted`. Syncing each of these records separately
-        /// would cost more than all other work together.
+        /// How long a record may stay unsynced if no publisher is waiting for the sync; default 50 ms. The delay lets
+        /// one sync cover many records, such as messages with the acknowledgement level `accepted`. One sync for each
+        /// record would cost more than all other work together.
         package var syncDelay: Duration = .milliseconds(50)
         /// If a sync takes longer than this, the node refuses publishes. Default 3 s. The limit must be shorter than
         /// the time that a publisher waits for a `stored` acknowledgement.
@@ -137,8 +137,8 @@ package final class LogThread: Sendable {
     /// Enqueues a batch without waking the log thread. Returns whether the caller must call ``wake()``. Two kinds of
     /// records usually need no wakeup:
     ///
-    /// - Messages of in-memory topics, until 1 MiB is queued. The log needs these only to answer reads. Reads use the
-    ///   same queue, so they still see all earlier messages.
+    /// - Messages of in-memory topics, until 1 MiB is queued. The log needs these only to answer reads. A read cannot
+    ///   miss them, because it waits behind them in the same queue.
     /// - Records whose publishers do not wait for a sync. In a steady stream of these, only the first record wakes the
     ///   thread. The rest are written in batches, once per ``Settings/writeDelay``.
     ///
@@ -158,7 +158,8 @@ package final class LogThread: Sendable {
         return urgency
     }
 
-    /// 1 MiB. When more bytes than this are queued, even a non-urgent batch wakes the thread.
+    /// If more than this many bytes (1 MiB) are waiting to be written, the log thread is woken at once, even if none of
+    /// the records is urgent.
     private static let quietByteLimit = 1 << 20
 
     package func wake() { mailbox.wake() }
@@ -169,14 +170,14 @@ package final class LogThread: Sendable {
     /// Tells the log not to expect a range of records, because no node has them any more.
     package func skip(_ run: AbsentRange) { mailbox.put(.skip(run)) }
 
-    /// Reads messages from a topic. The read first waits until the requested records are appended to the log. `reply`
-    /// is called on the log thread.
+    /// Reads messages from a topic. If the requested records are still queued for writing, the log thread appends them
+    /// before it reads. `reply` is called on the log thread.
     package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void) {
         mailbox.put(.read(read, reply))
     }
 
-    /// Finds out where messages are stored on disk. Waits until the log contains all records up to `read.through`.
-    /// `reply` is called on the log thread.
+    /// Finds out where messages are stored on disk. The survey starts once the log has all records up to the sequence
+    /// number `read.through`. `reply` is called on the log thread.
     package func survey(_ read: SurveyRead, reply: @escaping @Sendable (SurveyPage?) -> Void) {
         mailbox.put(.survey(read, reply))
     }
@@ -210,7 +211,7 @@ package final class LogThread: Sendable {
     /// Repairs a damaged part of the log with records from a peer.
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
-    /// Tells the log the result of asking the peers for the records of a damaged range. If the peers have sent records,
+    /// Tells the log how the request to the peers for a range of lost records has ended. If the peers sent any records,
     /// the log writes them to disk.
     package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 

@@ -27,7 +27,7 @@ struct ReadQueue {
     enum Wait {
         /// The read waits for records that are queued but not yet written to the log.
         case appended
-        /// The read waits for peers to restore a damaged range.
+        /// Part of the log is damaged. The read is waiting until peers have sent the lost records.
         case repaired
     }
 

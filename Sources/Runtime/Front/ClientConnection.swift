@@ -39,7 +39,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var stage = ConnectionStage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
-    /// Nil once the socket has closed. The session can last a little longer: see ``hasPostponedWork``.
+    /// Gives access to the client's socket; nil once the socket has closed. The session can outlive the socket for a
+    /// short time: see ``hasPostponedWork``.
     private(set) var transport: Transport?
     private(set) var connection: ConnectionID?
     private(set) var isCongested = false
@@ -49,8 +50,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var isConsole = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
-    /// While this permit exists, the connection counts towards the connection limits. Nil if the connection's
-    /// ``BareSocket`` has the permit instead.
+    /// Makes the connection count towards the connection limits. Nil if the permit is stored in the connection's
+    /// ``BareSocket`` instead.
     private var permit: ConnectionPermit?
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
@@ -81,8 +82,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         self.opening = nil
         self.transport = transport
         if !opening.isSecure { outbound = Outbound(descriptor: transport.descriptor) }
-        // Queue the upgrade response (`greeting`) inside the closure. `loop.open` sends the client a notice right after
-        // the closure returns, and the response must come first.
+        // The upgrade response (`greeting`) must be the first thing that the client receives. `loop.open` calls the
+        // closure below and then sends the client a notice, so queue the response inside the closure.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -99,8 +100,9 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         submitDialectRequests(requests.map { (connection, $0) })
     }
 
-    /// Sends the output that was held back while the connection opened. Call it when the broker has answered the
-    /// client's initial requests, or when the connection ends. ``DuplexConnection`` calls it at the first reply.
+    /// Sends the output that was held back while the broker handled the connection's initial requests. Call this method
+    /// when the broker has answered them, or when the connection ends. ``DuplexConnection`` calls it at the first
+    /// reply.
     func releaseOutput() {
         guard isOutputHeld else { return }
         isOutputHeld = false
@@ -141,8 +143,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
-    /// Ends the session and returns true. If the event loop must serve other clients first, does nothing and returns
-    /// false.
+    /// Ends the session, unless the event loop must serve other clients first. Returns whether it ended the session.
     func disconnectIfLoopHasTime() -> Bool {
         disconnected()
         return true
@@ -183,9 +184,9 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
-        // The socket is closed, but the session still has work to do. Until the session ends, it must count towards the
-        // connection limit of the client's address. For a client behind a proxy, closing the socket has already lowered
-        // that count, so raise it again.
+        // The socket is closed, but the session still has work to do. Keep counting the session towards the connection
+        // limit of the client's address. If the client is behind a proxy, closing the socket removed it from that
+        // count, so add it back.
         permit = permit?.countingTowards(address)
         finishPostponedWork()
     }
@@ -303,7 +304,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// node. This is long enough for a `stored` or `replicated` publish to finish or time out.
     static let moveLimit: Duration = .seconds(6)
 
-    /// Calls `action` when the condition holds or the deadline has passed, unless the connection closes first.
+    /// Waits until `condition` returns true or `deadline` passes, and then calls `action`. If the connection closes
+    /// first, `action` is never called.
     private func wait(
         until condition: @escaping (ConnectionID) -> Bool, deadline: MonotonicTime, then action: @escaping () -> Void
     ) {

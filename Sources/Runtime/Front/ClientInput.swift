@@ -21,9 +21,11 @@ package struct ClientInput<Request> {
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// For a short time, the node does not process the client's input, although it keeps reading from the socket.
-        /// This happens if the client has sent many ``NoOpMessages``, or if its next request must wait for earlier
-        /// changes to topics.
+        /// A short pause in processing the client's input. The node keeps reading from the socket. There are two
+        /// causes:
+        ///
+        /// - The client has sent many messages that give the broker no work, such as pings (``NoOpMessages``).
+        /// - The client's next request must wait until the event loop has applied recent topic changes.
         package static var rest: Self { Self(rawValue: 16) }
     }
 
@@ -42,7 +44,7 @@ package struct ClientInput<Request> {
     package enum Step: Equatable {
         /// Call ``removeNextRequests(isBatched:)``, and submit the requests that it returns.
         case submitRequests
-        /// Decode the start of these bytes, and then call ``markDecoded(_:)``.
+        /// Decode some or all of these bytes. Then pass the number of decoded bytes to ``markDecoded(_:)``.
         case decode(ByteBuffer)
     }
 
@@ -60,10 +62,10 @@ package struct ClientInput<Request> {
     ///
     /// The queue stays short, because no more input is decoded until it is empty.
     private var requests = Deque<Request>()
-    /// The action that closes the connection once the postponed requests have run. It is set if the client's input ends
-    /// while requests are still postponed.
+    /// If the client's input ends while some of its requests are postponed, this property holds the action that closes
+    /// the connection. The action runs after those requests.
     private var close: (() -> Void)?
-    /// The size of the messages that the postponed requests came from, in bytes.
+    /// The size in bytes of the client messages that contained the postponed requests.
     private var contentBytes = 0
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
@@ -87,7 +89,8 @@ package struct ClientInput<Request> {
 
     package mutating func endPause(for reason: Pauses) { pauses.remove(reason) }
 
-    /// Counts reply bytes that a congested client has not read yet. Pauses the input if the total exceeds `limit`.
+    /// Adds `count` to the number of reply bytes that are waiting for a congested client. If the total exceeds `limit`,
+    /// pauses the input from that client.
     package mutating func countUnreadReplies(_ count: Int, limit: Int) {
         unreadReplyBytes += count
         if unreadReplyBytes > limit { pause(for: .unreadReplies) }
@@ -98,7 +101,7 @@ package struct ClientInput<Request> {
         endPause(for: .unreadReplies)
     }
 
-    /// Whether the node may read from the socket. True if the input is not paused, or if `rest` is the only pause.
+    /// Whether the node may read from the socket. Every kind of pause stops the reading, except the kind named `rest`.
     package var mayRead: Bool { pauses.subtracting(.rest).isEmpty }
 
     package func mayDecode(on connection: Connection) -> Bool {
@@ -152,8 +155,8 @@ package struct ClientInput<Request> {
     /// Puts unexecuted requests back at the front of the queue.
     package mutating func requeue(_ earlier: some Collection<Request>) { requests.prepend(contentsOf: earlier) }
 
-    /// Stores the size of the client messages that contained the postponed requests, in bytes. Does nothing if no
-    /// requests are postponed.
+    /// Records how many bytes of client input the postponed requests came from. Does nothing if no requests are
+    /// postponed.
     package mutating func setContentBytes(_ count: Int) {
         if hasPostponedRequests { contentBytes = count }
     }
@@ -190,11 +193,11 @@ package struct ClientInput<Request> {
         hasPostponedBytes || hasPostponedRequests || (isInRead && connection.stage == .open)
     }
 
-    /// Marks the connection as scheduled if it needs a turn from the ``InputScheduler``. A connection needs a turn to
-    /// continue postponed work, or to end its session.
+    /// Checks whether the ``InputScheduler`` needs to run this connection, to continue postponed work or to end the
+    /// session. If so, marks the connection as scheduled.
     ///
-    /// - Returns: the number of bytes that wait to be processed, or nil if the connection must not be queued for a
-    ///   turn.
+    /// - Returns: the number of bytes waiting to be processed; nil if the caller must not add the connection to the
+    ///   scheduler's queue.
     package mutating func requestTurn(on connection: Connection) -> Int? {
         guard !isScheduled, connection.stage != .closed else { return nil }
         if hasPostponedRequests {

@@ -11,14 +11,14 @@ struct DeliveryTurn {
     static let receiversPerStep = 256
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
-    /// How long the loop stops delivering messages so that it can poll its sockets: 50 µs.
+    /// The length of a pause in message delivery: 50 µs. During the pause, the event loop checks its sockets.
     static let pause: Duration = .microseconds(50)
 
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records. It starts a new turn if the loop has delivered nothing for
-    /// longer than `pause`.
+    /// Call this before delivering a group of records. The loop may deliver without a break for only a limited time. If
+    /// its previous delivery ended more than ``pause`` ago, that counts as a break, and the time starts again.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

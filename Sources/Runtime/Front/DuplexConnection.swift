@@ -26,15 +26,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
-    /// The protocol adapter, cast to ``TranslatingDialect``; nil if the adapter does not conform to that protocol.
-    /// Conforming adapters are faster, because they return requests and text without wrapping them in ``DialectStep``
-    /// values.
+    /// The protocol adapter as a ``TranslatingDialect``; nil if it is not one. Calling the adapter through this
+    /// interface is faster, because the results are not wrapped in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     private var input = Input()
-    /// The log's last sequence number when the postponed requests arrived. See
-    /// ``FrontLoop/submit(_:arrival:postponing:)``.
+    /// The sequence number of the last record that was in the log when the postponed requests arrived. The requests do
+    /// not wait for later records. See ``FrontLoop/submit(_:arrival:postponing:)``.
     private var arrival = UInt64.max
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
@@ -42,7 +41,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var dueTimer: DueTimer?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
-    /// How long the connection pauses when the client has sent many ``NoOpMessages``.
+    /// How long the node stops reading from a client that has sent many messages that give the broker no work, such as
+    /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)
     /// How much time the ``InputScheduler`` has recently spent on this connection.
     var usage = RecentUsage()
@@ -63,15 +63,15 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Input
 
-    /// Decodes and processes only as many of the bytes as it can handle quickly. Returns the number of processed bytes.
+    /// Decodes and processes input, but stops early if that takes too long. Returns the number of bytes processed.
     func decode(_ bytes: UnsafeRawBufferPointer) -> Int { preconditionFailure("subclasses must override this") }
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // More input has arrived while earlier input is still waiting, so stop reading. Stopping any sooner would
-            // often be wasteful: it takes one system call to stop, and another to resume.
+            // Stop reading, because earlier input is still waiting. Reading was left on until now because often no more
+            // input arrives. In that case we save two system calls: one to stop reading and one to resume.
             return setReading(false)
         }
         var rest = bytes
@@ -114,8 +114,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ends the session now if the event loop has time left for processing input, and returns whether it did. Ending a
-    /// session removes all its subscriptions, which can be slow when many sockets close at once.
+    /// Ends the session now, unless the event loop has used up its time for processing input. Returns true if the
+    /// session was ended.
+    ///
+    /// Ending a session removes all its subscriptions. Without the time check, many sockets that close at once could
+    /// stall the loop.
     override func disconnectIfLoopHasTime() -> Bool {
         guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
         let result = loop.input.runImmediately {
@@ -142,8 +145,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     // MARK: Requests
 
-    /// Adds a decoded request to those that are submitted next. If the request discards the client's will, that happens
-    /// now, because the request may be postponed and the client may reconnect before it runs.
+    /// Adds a decoded request to `requests`, to be submitted later.
+    ///
+    /// If the request asks to discard the client's will, this method discards the will at once. Otherwise the client
+    /// could reconnect while the request is still queued, and the node would publish the will.
     func append(
         _ request: Request, of connection: ConnectionID,
         to requests: inout [(connection: ConnectionID, request: Request)]
@@ -164,10 +169,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         requests = []
     }
 
-    /// Submits the requests that remain at the end of a decoding step. Client messages that produced no work for the
-    /// broker (`noOps`) are counted against the rate limit too.
+    /// Submits any requests that are still in `requests` after a chunk of input has been decoded. Some client messages,
+    /// such as pings, give the broker no work (`noOps`). This method counts them against the rate limit too.
     ///
-    /// - Parameter size: the total size of the messages in this step, in bytes.
+    /// - Parameter size: the total size of the decoded messages, in bytes.
     func submit(
         _ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages, size: Int
     ) {
@@ -179,8 +184,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits all postponed requests at once, followed by `requests`. This can be slow, because the event loop may
-    /// have to deliver all its waiting records before it can execute the requests.
+    /// Submits all postponed requests at once, followed by `requests`. This can be slow: the event loop may first have
+    /// to deliver every record in its mailbox.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -233,8 +238,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
                 self.arrival = arrival
                 input.requeue(remaining.map(Postponed.request))
-                // If none of the requests could run, pause before trying again. But do not pause while records are
-                // waiting for delivery on this loop: each attempt delivers some of them.
+                // If none of the requests could run, pause before trying again. But retry without a pause if this loop
+                // has undelivered records. The requests may be waiting for those records, and every retry makes the
+                // loop deliver some.
                 if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
@@ -265,11 +271,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             switch step {
             case .close(1000, _): break
             case .open, .requestOn:
-                // These steps open an additional session (a *branch*) or send a request on one. They must not overtake
-                // postponed steps, which may end an earlier branch or open this one.
+                // A *branch* is an additional session on this connection. If earlier requests are postponed, this step
+                // must wait behind them. They may close an old branch, or open the branch that this step needs.
                 if input.hasPostponedRequests { fallthrough }
             case .send, .sendBinary, .end, .close:
-                // Keep the order: if any earlier request of the client is postponed, postpone this step too.
+                // Replies and closes must not overtake the client's earlier requests. So submit those requests first.
+                // If any of them is postponed, postpone `step` too.
                 submit(&requests, mayPostpone: true)
                 guard input.hasPostponedRequests else { break }
                 input.postpone(requests: [.step(step)])
@@ -396,8 +403,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // Many MQTT packets may have been waiting for this reply, so there can be many requests now. Allow the
-            // connection to postpone them.
+            // MQTT packets that were waiting for this reply have now become requests. There can be many of them, so
+            // they need not all run at once.
             submit(&requests, mayPostpone: true)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }

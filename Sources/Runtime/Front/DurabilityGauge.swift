@@ -1,10 +1,10 @@
 import Synchronization
 
 /// Holds the local sequence number of the last durable record. One event loop reads the number, and another thread
-/// updates it.
+/// updates it. Each loop has two gauges: one for this node's disk and one for the replicas.
 ///
-/// An update wakes the loop only if the loop has asked to be woken. Most publishers do not wait for the disk, and a
-/// wakeup costs more than a delivery. Each loop has two gauges: one for this node's disk and one for the replicas.
+/// Waking a loop costs more than delivering a message. It is also rarely needed, because most publishers do not wait
+/// for the disk. So an update wakes the loop only if the loop has asked for that.
 package final class DurabilityGauge: Sendable {
     private let reached = Atomic<UInt64>(0)
     private let awaited = Atomic<Bool>(false)
@@ -20,13 +20,13 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the local sequence number of the last durable record. Also requests that the loop be woken when this
-    /// number next increases.
+    /// Returns the local sequence number of the latest durable record. Also asks for the event loop to be woken when
+    /// this number next increases.
     ///
-    /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
-    /// request.
+    /// If another thread increases the number during this call, the loop still finds out. Either this method returns
+    /// the new number, or ``advance(to:)`` tells that thread to wake the loop.
     ///
-    /// - Parameter begun: called if no wakeup was requested before this call.
+    /// - Parameter begun: called unless the loop was already waiting to be woken.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

@@ -1,6 +1,6 @@
 import Synchronization
 
-/// Whether HTTP requests are accepted, and how many are in progress. Shared by all loops.
+/// Decides whether the node accepts HTTP requests, and counts the requests in progress. All event loops share one gate.
 package final class FrontGate: Sendable {
     private let isClosing = Atomic<Bool>(false)
     private let isSealed = Atomic<Bool>(false)

@@ -47,7 +47,7 @@ package struct ConnectionSearch: Sendable {
     /// Sort order; nil sorts by connection number.
     package var order: Order?
 
-    /// The value to sort by. The largest comes first.
+    /// The property by which connections are sorted, in descending order.
     package enum Order: String, Sendable, CaseIterable {
         case queue, rate, subscriptions
     }
@@ -153,7 +153,8 @@ package struct MessageRate {
 
     package init(at now: MonotonicTime) { marks = (Mark(count: 0, time: now), Mark(count: 0, time: now)) }
 
-    /// Starts a new measuring interval. The rate covers only this new interval and the previous one.
+    /// Starts a new measuring interval. From now on, ``perSecond(at:)`` averages over this interval and the previous
+    /// one.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
     /// The client's rate in messages per second. A period shorter than one second is treated as a full second.

@@ -118,8 +118,8 @@ extension FrontLoop {
         }
     }
 
-    /// Closes an HTTP call's session in a later task. The broker may have queued actions that still refer to the
-    /// session.
+    /// Closes an HTTP call's session in a later task. Closing it now would be too early, because the broker may have
+    /// queued actions that still use the session.
     private func closeLater(_ connection: ConnectionID) {
         port.run { $0.closed(connection) }
     }

@@ -28,7 +28,8 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // Mark the session as congested, so that the broker holds back each further reply until the caller asks for it.
+        // Mark the session as congested. The broker then sends further replies one at a time, when `requestNextReply`
+        // is called.
         congested(connection)
         submit(call.requests, of: connection)
         return connection
@@ -57,8 +58,8 @@ extension FrontLoop {
     }
 }
 
-/// The postponed requests of an HTTP call or an event stream. They wait in the ``InputScheduler``, like the input of
-/// other connections. Confined to one event loop.
+/// Requests from an HTTP call or an event stream that the event loop has put off until later. The ``InputScheduler``
+/// decides when they run, as it does for input from other connections. Confined to one event loop.
 final class PostponedRequests: ScheduledInput {
     var usage = RecentUsage()
     private let connection: ConnectionID
@@ -78,8 +79,8 @@ final class PostponedRequests: ScheduledInput {
         loop.input.enqueue(self, waitingBytes: 0)
     }
 
-    /// Adds a request to the end of the queue. If all earlier requests have already been submitted, does nothing and
-    /// returns false.
+    /// Adds a request behind the requests that are still waiting to be submitted. If none are waiting, returns false
+    /// and does not add the request.
     func append(_ request: Request) -> Bool {
         guard !requests.isEmpty else { return false }
         requests.append((connection, request))

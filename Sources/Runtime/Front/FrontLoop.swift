@@ -24,7 +24,7 @@ package final class FrontLoop {
     let port: FrontPort
     var counters = FrontCounters()
     let encoder: MessageEncoder
-    /// Nil if the node has no memory limit.
+    /// Watches the node's memory while this loop writes to its clients; nil if the node has no memory limit.
     var outputGuard: OutputGuard?
     var hub = Hub()
     private(set) var sessions = SessionTable()
@@ -64,7 +64,7 @@ package final class FrontLoop {
     /// Pages of messages from the log that are waiting to be passed to the broker. ``ServiceQueues`` limits their
     /// total size.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
-    /// Whether the processing of `pages` is already scheduled.
+    /// Whether the loop has already scheduled a task that passes the waiting `pages` to the broker.
     private var arePagesDue = false
     private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
@@ -215,8 +215,9 @@ package final class FrontLoop {
     /// - The request changes a topic, and some loop is still applying earlier changes.
     ///
     /// - Parameters:
-    ///   - arrival: the log's last sequence number when the requests arrived. The requests do not wait for later
-    ///     records. Omit this parameter for new requests. For a retry, pass the number that `postpone` received.
+    ///   - arrival: omit this parameter for new requests. For a retry, pass the sequence number that `postpone`
+    ///     received. It identifies the last record that was in the log when the requests arrived. The requests do not
+    ///     wait for later records.
     ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
@@ -227,16 +228,16 @@ package final class FrontLoop {
         let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
-        // now. So when a client's request must wait for a delivery, that delivery uses up this client's turn.
+        // now. The time that this takes counts as part of this client's turn.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
     }
 
-    /// Passes the messages in the mailbox to the broker, if the loop is polling. A polling loop normally does not wake
-    /// up for a new message, so messages may be waiting. Call this before running requests, which must see every
-    /// message that this node has received.
+    /// If the loop is polling its mailbox, passes the waiting messages to the broker now. Messages can be waiting
+    /// because a new message normally does not wake a polling loop. Call this method before you run requests: they must
+    /// see every message that this node has received.
     ///
-    /// The resulting effects are only queued. Submit your requests first, and perform the effects afterwards. Otherwise
-    /// an effect could trigger new requests that overtake yours.
+    /// This method queues the resulting effects, but does not perform them. Submit your requests before you perform the
+    /// effects. Otherwise an effect could trigger new requests that overtake yours.
     private func catchUpIfPolling() {
         guard polling.isActive else { return }
         polling.stop()
@@ -245,8 +246,8 @@ package final class FrontLoop {
 
     /// Called when the mailbox is no longer empty.
     func mailboxFilled() {
-        // If a delivery is already scheduled, do not deliver now. The loop postponed that delivery in order to check
-        // its sockets first.
+        // The loop may have postponed delivery so that it can check its sockets first. If so, leave the new records for
+        // that later delivery.
         guard !isDeliveryDue else { return }
         deliver()
         if !shard.hasReceivers, polling.noteWakeup(at: settings.clock().monotonic) { startPolling() }
@@ -271,9 +272,9 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // This call comes from inside an effect, so any new effects must wait until that effect has finished. The time
-        // limit below would not include the time that they take. So deliver only one step here, and nothing if there is
-        // a backlog.
+        // The loop is in the middle of an effect, so new effects will run only after this call returns. The time limit
+        // below cannot measure them. To keep the work small, call `deliverStep` just once, or not at all if the loop is
+        // already behind with its deliveries.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -345,8 +346,8 @@ package final class FrontLoop {
         if !isDeliveryDue { deliver() }
     }
 
-    /// Waits until this loop's shard has applied all topic changes that the node has received so far. Then runs
-    /// `input`.
+    /// Runs the closure `input` once this loop's shard is up to date with the topics. The shard must first apply every
+    /// topic change that the node received before this call.
     @inline(__always)
     private func afterTopicChanges(bytes: Int = 0, _ input: @escaping () -> Void) {
         afterDelivering(through: ledger.lastTopicChange, bytes: bytes, input)
@@ -390,7 +391,8 @@ package final class FrontLoop {
     }
 
     /// Passes the queued pages of log messages to the broker. Many pages can arrive at once, and filtering them can be
-    /// slow. So this method pauses at the time limit (``DeliveryTurn``) to let the loop check its sockets.
+    /// slow. So when the time that ``DeliveryTurn`` allows is used up, this method lets the loop check its sockets, and
+    /// continues afterwards.
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
@@ -554,7 +556,8 @@ package final class FrontLoop {
             metadata: ["loop": "\(index)"])
     }
 
-    /// Logs that the loop closes connections because of its ``OutputGuard``, at most once a minute.
+    /// Logs a warning that the event loop is closing connections because of its ``OutputGuard``. The warning appears at
+    /// most once a minute.
     func warnAboutUnsentOutput() {
         let now = settings.clock().monotonic
         guard now >= nextOutputWarning else { return }
@@ -579,8 +582,8 @@ package final class FrontLoop {
     }
 
     func sendingConfirmed() {
-        // Some reports of lost peer messages may still be queued. Pass them to the shard first, so that it does not
-        // tell a client that a lost message was sent.
+        // First tell the shard about any peer messages that could not be delivered; such notices may still be queued.
+        // Otherwise the shard could tell a client that its message was sent, although the message was lost.
         afterDelivering(through: 0) { [self] in
             shard.sendingConfirmed(into: &effects)
             executeEffects()
@@ -617,8 +620,8 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
-    /// Runs `body`, and then performs the I/O that the broker requested in the meantime (the *effects*). Do not call
-    /// this method while an effect is being performed.
+    /// Runs `body`, and then performs the I/O that the broker requested during `body`. Do not call this method from
+    /// `executeEffects()`, which performs that I/O.
     func deferringEffects(_ body: () -> Void) {
         isExecuting = true
         body()
@@ -655,8 +658,9 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // The loop now has subscribers, so stop polling and let new messages wake the loop. A message does that
-            // only if it arrives in an empty mailbox. So wake the loop once now, to make it empty its mailbox.
+            // The loop now has subscribers, so stop polling. From now on, new messages must wake the loop. But a
+            // message wakes the loop only if the mailbox was empty. So wake the loop once now, and it will empty its
+            // mailbox.
             polling.stop()
             port.wake()
         }
@@ -666,8 +670,8 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Lets the broker do its deferred work, which had to wait for the deliveries. Call this method after all client
-    /// output has been written to the sockets.
+    /// Does the work that was put off so that clients get their messages first, such as waking the log thread. Call
+    /// this method after all client output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -690,9 +694,9 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due, but the loop must check its sockets first. A timer would fire too early, so let
-        // `pause` run the work after the sockets are checked. Set `wakeUp.at` to zero so that `scheduleWakeUp` starts
-        // no new timer in the meantime.
+        // More work is already due, but the loop must check its sockets first. A timer could fire before that check, so
+        // use `pause` instead. Setting `wakeUp.at` to zero keeps `scheduleWakeUp` from starting a new timer in the
+        // meantime.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }

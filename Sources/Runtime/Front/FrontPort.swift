@@ -11,7 +11,8 @@ package struct FrontPort: Sendable {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// This node's records up to this local sequence number are on the disks of a majority of the replicas.
+    /// How far this node's records have been replicated, as a local sequence number. A majority of the replicas have
+    /// all records up to this number on disk.
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
@@ -72,9 +73,8 @@ package struct FrontPort: Sendable {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Tells the loop that a majority of the replicas has stored the records that were published on this node.
-    ///
-    /// - Parameter sequence: the local sequence number up to which this is true.
+    /// Tells the loop how far replication has come for the records that were published on this node. A majority of the
+    /// replicas has stored all of these records up to the local sequence number `sequence`.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -117,9 +117,9 @@ package struct FrontPort: Sendable {
     ///
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
-    ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
-    ///   - isClientGone: returns true after the client has disconnected. If all remaining commands only read data, they
-    ///     are then refused.
+    ///   - earlierBytes: the memory still used by earlier replies to the same HTTP request.
+    ///   - isClientGone: returns true once the client has disconnected. The remaining commands are then refused,
+    ///     provided that none of them changes anything.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
@@ -180,8 +180,8 @@ package struct FrontPort: Sendable {
     /// The loop's connections and HTTP calls, each with its estimated memory.
     func evictionCandidates() async -> [EvictionCandidate] { await ask { $0.evictionCandidates() } ?? [] }
 
-    /// Closes connections and HTTP calls to free memory. It works in batches, so that the loop can keep serving its
-    /// other clients.
+    /// Frees memory by closing the given connections and HTTP requests. Closes them in batches, so that the loop can
+    /// keep serving its other clients.
     func evict(_ targets: [EvictionTarget]) async {
         var rest = targets[...]
         while !rest.isEmpty { rest = await ask { [rest] loop in loop.evict(rest) } ?? [] }
@@ -205,7 +205,8 @@ package struct FrontPort: Sendable {
         } ?? FrontFigures()
     }
 
-    /// Moves all clients of the loop to other nodes within `window`, and closes their connections with code 1012.
+    /// Starts to move the loop's clients to other nodes. Their connections are closed with code 1012, within the time
+    /// `window`.
     package func drain(within window: Duration, nodes: [String]) async {
         _ = await ask { $0.drain.startNodeDrain(of: $0.sessions.clients, within: window, nodes: nodes) }
     }

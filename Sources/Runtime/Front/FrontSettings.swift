@@ -82,7 +82,7 @@ package struct FrontSettings: Sendable {
         package var highWatermark = 262_144
         /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
         package var lowWatermark = 65_536
-        /// The limit for unread replies on a congested connection, in bytes. Above it, the node stops reading from the
+        /// How many bytes of unread replies a congested connection may have before the node stops reading from the
         /// client. Default 256 KiB.
         package let unreadReplyLimit = 262_144
     }

@@ -4,14 +4,14 @@ import Model
 /// A short-lived broker session that submits a few requests and gets a reply to each. It is used by endpoints that have
 /// no persistent connection, such as HTTP.
 ///
-/// Confined to its loop.
+/// Only the event loop that runs the session may use this object.
 final class HTTPCall {
     /// The maximum total size of the replies to one HTTP request, in bytes. The first reply with data is always
     /// accepted, even if it exceeds this limit.
     private static let byteLimit = 16 << 20
     private static let tooLarge = Refusal.internal(
         "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
-    /// An estimate of a reply's size. It is used while the reply's messages are still being read from the log.
+    /// The size in bytes that is assumed for a reply while its messages are still being read from the log.
     private static let pendingPageBytes = 64 << 10
     /// The reason for ending a call whose client has disconnected.
     static let clientIsGone = "the client has disconnected"
@@ -21,7 +21,7 @@ final class HTTPCall {
     let address: NetworkAddress?
     /// When the principal's token expires. The session ends at that time.
     private let expiry: WallTime?
-    /// The last reply to each command; nil until it arrives.
+    /// One reply for each command, in the order of `commands`. An element is nil until its reply arrives.
     private var replies: [Reply?]
     private var missing: Int
     /// The size of the stored replies, including those of earlier calls for the same HTTP request.
@@ -34,10 +34,12 @@ final class HTTPCall {
 
     /// - Parameters:
     ///   - address: the client's address; nil for internal calls.
-    ///   - earlierBytes: the total size of earlier replies to the same HTTP request that are still in memory.
-    ///   - isClientGone: returns true after the client has disconnected. Pass nil if the call must finish even then.
-    ///   - each: called with every reply as it arrives. Pass nil if only the last reply to each command matters.
-    ///   - answer: called once at the end, with one reply for each command, in order.
+    ///   - earlierBytes: how many bytes are still in memory from earlier replies to the same HTTP request.
+    ///   - isClientGone: returns true after the client has disconnected. Pass nil if the call must finish even without
+    ///     a client.
+    ///   - each: called with every reply as it arrives. A command can have several replies. Pass nil if you need only
+    ///     the final one.
+    ///   - answer: called once at the end, with the final reply to each command, in order.
     init(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil,
@@ -103,8 +105,8 @@ final class HTTPCall {
         return missing == 0
     }
 
-    /// Ends the call early, like ``end(because:at:)``, and also frees memory. If a command has already read data, the
-    /// data is discarded and the command gets a refusal instead.
+    /// Ends the call early, like ``end(because:at:)``. To free memory, also replaces every reply that holds data with a
+    /// refusal.
     func abort(because reason: String, at now: WallTime) {
         guard answer != nil else { return }
         for index in replies.indices where (replies[index]?.resultBytes ?? 0) > 0 { replies[index] = nil }

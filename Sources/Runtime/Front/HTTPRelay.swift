@@ -44,17 +44,17 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var hasPendingRead = false
     /// Whether the relay is in the queue of the ``InputScheduler``.
     private var isScheduled = false
-    /// Whether the relay can now answer the waiting request, which is either an upgrade or invalid. Such a request
-    /// waits until the relay has written all earlier responses.
+    /// Whether it is now time to answer an upgrade request or an invalid request. The relay answers these requests only
+    /// after it has written the responses to all earlier requests.
     private var isDecisionDue = false
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
-    /// Maximum number of unanswered requests on a connection. Further requests stay buffered.
+    /// The maximum number of unanswered requests on a connection. The relay keeps further requests in its buffer.
     ///
-    /// Pausing reads from the socket would not be enough. When a client closes the connection, all of its unread input
-    /// arrives despite the pause, and could start thousands of requests.
+    /// The relay cannot enforce this limit just by no longer reading from the socket. When a client closes the
+    /// connection, the relay receives all remaining input anyway, which can contain thousands of requests.
     private static let pipelineLimit = 16
     /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
     /// megabytes of input can arrive at once when a client closes its side of the connection.
@@ -74,11 +74,13 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         /// No further request is answered. Bytes are read and dropped, so that the relay notices when the connection
         /// ends.
         case finishing
-        /// The connection is closed or belongs to another handler.
+        /// The relay has stopped: the connection has closed, or a different handler has taken it over.
         case over
     }
 
-    /// - Parameter isSecure: whether the channel uses TLS.
+    /// Creates the relay for one connection.
+    ///
+    /// - Parameter isSecure: whether the connection uses TLS.
     init(front: FrontPort, shared: FrontShared, isSecure: Bool) {
         self.front = front
         self.shared = shared
@@ -121,17 +123,17 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         // the connection instead.
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
-        // The client has closed its side, so an upgrade is no longer possible. Only answer the requests that have
-        // already arrived. If the relay is still waiting for its turn to process them, `endTurn` calls
-        // `stopAcceptingRequests` later.
+        // The client has closed its side, so an upgrade is no longer possible. Answer only the requests that have
+        // already arrived. If those requests are still waiting for the `InputScheduler`, do not stop yet: `endTurn`
+        // will call `stopAcceptingRequests`.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
 
-    /// Unregisters the connection from its event loop, unless a ``ClientConnection`` has taken it over.
+    /// Unregisters the connection from its event loop, unless a ``ClientConnection`` has taken the connection over.
     ///
-    /// The connection counts against the connection limits until its request handlers finish. Otherwise, a client could
-    /// run any number of requests at once by disconnecting after each one.
+    /// If requests are still running, the closed connection keeps counting towards the connection limits until they
+    /// finish. Otherwise, a client could run any number of requests at once by disconnecting after each one.
     private func connectionEnded(_ context: ChannelHandlerContext) {
         end()
         guard let permit = front.confined?.sessionlessChannels.removePermit(of: context.channel) else { return }
@@ -221,8 +223,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                     passToHTTP(ready)
                     return refuse(problem)
                 } else if let bytes = head.bytesWithoutIgnoredFields {
-                    // The HTTP decoder must not see these headers. After `Upgrade`, it would treat all further bytes as
-                    // another protocol. After `Proxy-Connection: close`, it would reject the next request.
+                    // Pass the request on without the headers `Upgrade` and `Proxy-Connection`. After `Upgrade`, the
+                    // HTTP decoder would treat all further bytes as another protocol. After `Proxy-Connection: close`,
+                    // it would reject the next request.
                     guard passEarlierRequests(&ready) else { return }
                     held.moveReaderIndex(forwardBy: count)
                     countRequest(head)
@@ -264,7 +267,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     /// Passes the first `count` buffered bytes to the HTTP handlers, and sets `count` to 0.
     ///
-    /// - Returns: false if the handlers rejected the bytes and closed the connection. `held` is then empty.
+    /// - Returns: false if the handlers rejected the bytes and closed the connection. The buffer (`held`) is then
+    ///   empty.
     private func passEarlierRequests(_ count: inout Int) -> Bool {
         passToHTTP(exchange(&count, with: 0))
         guard case .relaying = stage else { return false }
@@ -297,8 +301,10 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.completeRead()
     }
 
-    /// Resumes reading from the socket after postponed input was processed. Finishes the current read first. Then
-    /// starts another one if the HTTP handlers have asked for more data in the meantime.
+    /// Resumes reading from the socket. Call it once the postponed input has been processed.
+    ///
+    /// This method completes the current read. It also starts a new read if the HTTP handlers asked for more data
+    /// during the pause.
     private func resumeReading() {
         completeRead()
         guard hasPendingRead, !isPaused, !isScheduled else { return }
@@ -340,9 +346,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         return UpgradeNegotiator(loop: loop, shared: shared, transport: .channel(context), isSecure: isSecure)
     }
 
-    /// A WebSocket upgrade or an invalid request must wait until all earlier responses are written to the socket. This
-    /// method handles the request at that point. A WebSocket writes directly to the socket, so its frames could
-    /// otherwise overtake those responses.
+    /// Waits until all earlier responses are written to the socket, and then handles the pending WebSocket upgrade or
+    /// invalid request. A WebSocket writes directly to the socket, so without the wait its frames could overtake those
+    /// responses.
     private func awaitEarlierResponses() {
         guard isWaiting, responses == requests, let context else { return }
         let written = context.eventLoop.makePromise(of: Void.self)
@@ -382,7 +388,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         }
     }
 
-    /// Writes the last response and closes the connection.
+    /// Writes `response`, and then closes the connection.
     private func end(with response: [UInt8], _ context: ChannelHandlerContext) {
         stage = .finishing
         let channel = context.channel
@@ -450,7 +456,7 @@ extension HTTPRelay: HTTPStreamTransport {
     func streamWantsToRead() {
         // While an upgrade is waiting, stop reading: the bytes after the upgrade request are not HTTP.
         if case .upgradeWaiting = stage { return }
-        // While the relay is paused, postpone the read until the requests in `held` have been passed on.
+        // If earlier requests are still waiting in `held`, pass them on before reading more from the socket.
         if isPaused || isScheduled { hasPendingRead = true } else { context?.read() }
     }
 
@@ -473,8 +479,8 @@ extension HTTPRelay: HTTPStreamTransport {
             }
         }
         guard isWaiting, responses == requests else { return }
-        // The HTTP handlers are in the middle of a write, and `awaitEarlierResponses` may shut them down. So let the
-        // write return first.
+        // Do not call `awaitEarlierResponses` directly. It can shut down the HTTP handlers, and they are still in the
+        // middle of a write.
         context?.eventLoop.assumeIsolated().execute { self.awaitEarlierResponses() }
     }
 }

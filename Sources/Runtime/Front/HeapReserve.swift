@@ -2,12 +2,12 @@ import Glibc
 
 /// Enlarges the heap of the calling thread in advance, to avoid a system call for each new memory page.
 ///
-/// Outside the main thread, glibc grows the heap one page at a time, with an `mprotect(2)` for each page. In one
-/// measurement, these calls took 7 % of an event loop's time while it stored messages.
+/// Outside the main thread, glibc grows the heap one page at a time, and calls `mprotect(2)` to make each page
+/// writable. In one measurement, these calls took 7 % of an event loop's time while the loop was storing messages.
 ///
-/// This function allocates many blocks and then frees them. The physical memory returns to the system, but most of the
-/// address space stays writable, so later allocations need no `mprotect`. The function has no effect if overcommit is
-/// disabled (`vm.overcommit_memory` 2).
+/// This function allocates many blocks and then frees them. The system gets the physical memory back. But most of the
+/// pages remain writable, so later allocations need no `mprotect`. The function has no effect if overcommit is disabled
+/// (`vm.overcommit_memory` 2).
 ///
 /// - Parameter bytes: at most 64 MiB, the maximum size of a thread's heap in glibc.
 func reserveHeap(_ bytes: Int = 48 << 20) {

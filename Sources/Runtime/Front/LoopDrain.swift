@@ -35,7 +35,8 @@ final class LoopDrain {
         _ = scheduleMoves(of: clients, within: window, nodes: nodes)
     }
 
-    /// Ends the node drain. The loop accepts clients again, unless an operator drain is in progress.
+    /// Undoes ``startNodeDrain(of:within:nodes:)``, so that the loop accepts clients again. If an operator has also
+    /// started a drain, that drain continues.
     func endNodeDrain() { isNodeDraining = false }
 
     /// Moves the clients to other nodes, like ``startNodeDrain(of:within:nodes:)``. But admin consoles stay connected,
@@ -45,8 +46,8 @@ final class LoopDrain {
         operatorMoves = scheduleMoves(of: clients.filter { !$0.isConsole }, within: window, nodes: nodes)
     }
 
-    /// Stops moving clients to other nodes, if an operator had asked for that. Clients that are still connected stay
-    /// here.
+    /// Cancels the drain that an operator started, if there is one. A drain moves clients to other nodes. The clients
+    /// that have not moved yet stay on this node.
     func cancelOperatorDrain() {
         for move in operatorMoves ?? [] { move.cancel() }
         operatorMoves = nil

@@ -2,8 +2,8 @@ import Model
 
 /// Decides when an event loop polls its mailbox instead of being woken for each message.
 ///
-/// Every loop must process every message to keep its topic offsets current. On a loop with no subscribers, this is not
-/// urgent, and waking the loop costs more than processing the message.
+/// A loop without subscribers still has to process every message, to keep its topic offsets current. But this work is
+/// not urgent, and it takes less time than waking the loop. So polling is cheaper for such a loop.
 struct MailboxPolling {
     /// The time between two polls: 25 ms.
     static let interval: Duration = .milliseconds(25)
@@ -13,7 +13,8 @@ struct MailboxPolling {
     private var hasTimer = false
     private var lastWakeup = MonotonicTime.zero
 
-    /// Notes that the loop was woken. Returns whether wakeups are so frequent that polling is cheaper.
+    /// Notes that the loop was woken. Returns true if less than ``interval`` has passed since the previous wakeup.
+    /// Polling is then cheaper than waking the loop for each message.
     mutating func noteWakeup(at now: MonotonicTime) -> Bool {
         defer { lastWakeup = now }
         return now < lastWakeup + Self.interval

@@ -18,7 +18,8 @@ package final class OperatorDrain: Sendable {
 
     init(ports: [FrontPort]) { self.ports = ports }
 
-    /// Whether the node is drained, or is still moving its clients.
+    /// Whether an operator has drained this node. True from the start of the drain, even while clients are still moving
+    /// to other nodes.
     var isActive: Bool { state.withLock { $0 } }
 
     /// Moves the clients to `nodes` within `window`. A second call reschedules the clients that are still connected,

@@ -16,8 +16,8 @@ struct PresenceInbox {
 
     /// How many presence notifications the event loop sends before it pauses to check its sockets.
     private static let portion = 4_096
-    /// When this many items are waiting, the loop no longer pauses to read its sockets. Its clients then cannot add
-    /// more items.
+    /// When this many items are waiting, the loop keeps sending them without a pause. It does not read its sockets
+    /// meanwhile, so its clients cannot add more items.
     private static let limit = 100_000
 
     private var items = Deque<Item>()
@@ -31,8 +31,8 @@ struct PresenceInbox {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Counts the notices that an item has caused. Returns true if the caller must now begin a pause, in which the
-    /// event loop checks its sockets. Returns true only once for each pause.
+    /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
+    /// the batch size. The caller must then pause, so that the event loop can check its sockets.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

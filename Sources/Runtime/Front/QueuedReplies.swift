@@ -1,7 +1,8 @@
-/// Estimates how much memory is used by replies that wait to be forwarded. Each event loop has its own estimate.
+/// Estimates the memory use of the client replies that the control plane has not forwarded yet. Each event loop has its
+/// own estimate.
 ///
-/// A client that answers other clients' requests can reply faster than the node's control plane forwards the replies.
-/// When the estimate exceeds `byteLimit`, the loop stops reading from replying clients until the control plane has
+/// Clients can answer each other's requests, and they may send replies faster than the control plane can forward them.
+/// When the estimate exceeds `byteLimit`, the loop stops reading from the replying clients until the control plane has
 /// caught up.
 struct QueuedReplies {
     private static let byteLimit = 1 << 20

@@ -6,7 +6,8 @@ import DequeModule
 struct ServiceQueues {
     /// The maximum number of log reads in flight.
     private static let readLimit = 256
-    /// The maximum number of lookups in flight. The limit applies separately to topic descriptions and presence lists.
+    /// The maximum number of topic descriptions that are looked up at the same time. Lookups of presence lists have
+    /// their own limit of the same size.
     private static let lookupLimit = 32
     /// 16 MiB. Pages that were read from the log wait until the loop handles them. While their total size is above this
     /// limit, no new log read starts.
@@ -56,8 +57,9 @@ struct ServiceQueues {
         return ids
     }
 
-    /// Stops counting slow log reads toward the limit on concurrent reads, so that they do not block new reads. A read
-    /// can be slow because it waits for the repair of a damaged part of the log. Call this method at regular intervals.
+    /// Lets new log reads start in spite of slow ones, which no longer count toward the limit on concurrent reads. Call
+    /// this method at regular intervals. A read can be slow because it waits for a damaged part of the log to be
+    /// repaired.
     mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
 }
 
@@ -74,7 +76,8 @@ private struct ServiceQueue {
     }
 
     private let limit: Int
-    /// The running jobs that count toward the limit. Each job maps to the value that `round` had when the job started.
+    /// The running jobs that count toward `limit`. Each entry stores the `round` in which the job started, so that
+    /// `releaseSlowJobs` can find the slow jobs.
     private var inFlight: [ReadID: Int] = [:]
     private var round = 0
     private var isPaused = false
@@ -121,7 +124,7 @@ private struct ServiceQueue {
         startWaiting()
     }
 
-    /// Stops or resumes the starting of jobs.
+    /// Pauses or resumes the queue. While it is paused, no new jobs start, but running jobs continue.
     mutating func setPaused(_ isPaused: Bool) {
         self.isPaused = isPaused
         startWaiting()

@@ -1,7 +1,7 @@
 import NIOCore
 
-/// The open channels of one loop that have no session: HTTP connections, and TLS connections before their first
-/// request. Confined to its loop.
+/// The open channels of one event loop that have no session: HTTP connections, and TLS connections before their first
+/// request. Only that event loop may use this object.
 final class SessionlessChannels {
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
 

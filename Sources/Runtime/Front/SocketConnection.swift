@@ -22,8 +22,8 @@ final class SocketConnection: DuplexConnection {
         loop.counters[.bytesReceived] += UInt64(bytes.count)
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // Only the protocol adapter knows how many messages were received. Count the requests instead, because nearly
-        // every message causes exactly one request.
+        // This code sees only bytes, so it cannot count the client's messages. Count requests instead: nearly every
+        // message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         var noOps = NoOpMessages()
@@ -32,8 +32,9 @@ final class SocketConnection: DuplexConnection {
         return bytes.count
     }
 
-    /// Closes only the sending side of the socket, and then discards input for up to `closeTimeout`. Closing both sides
-    /// at once could cause a TCP reset, which could make the client lose the node's last message.
+    /// Stops sending, but keeps reading and discarding the client's input for up to `closeTimeout`. If the socket
+    /// closed while input was still arriving, TCP would reset the connection, and the client could lose the node's last
+    /// message.
     override func close(code: UInt16, _ reason: String) {
         guard stage == .open, let connection else { return }
         if code == 1000 { recordEnd(because: "the client closed it") } else { recordEnd(withCode: code, reason) }

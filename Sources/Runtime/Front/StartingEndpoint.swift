@@ -4,11 +4,11 @@ import NIOCore
 import NIOHTTP1
 import NIOPosix
 
-/// Answers health checks while the node reads its data directory and catches up with its peers. This endpoint shares
-/// its listening socket with the real server (``Front``), so that no connection is refused during the switch.
+/// Answers health checks while the node reads its data directory and catches up with its peers. The real server
+/// (``Front``) then takes over the same listening socket, so no connection is refused in between.
 ///
-/// `/healthz` is answered with 200, because the process is alive. Every other request gets 503, with a text that says
-/// that the node is starting.
+/// `/healthz` is answered with 200, because the process is alive. Every other request gets 503 and a note that the node
+/// is starting.
 struct StartingEndpoint: Sendable {
     /// Maximum number of connections. Further ones are closed at once.
     private static let connectionLimit = 256
@@ -66,8 +66,8 @@ struct StartingEndpoint: Sendable {
     }
 }
 
-/// Answers one request and closes the connection. Closing makes the client reconnect for each request, so the client
-/// reaches the real server as soon as that server is running.
+/// Answers one HTTP request while the node is starting, and closes the connection. The client must reconnect for its
+/// next request, so it reaches the normal HTTP server as soon as the node has started.
 private final class StartingAnswer: ChannelInboundHandler {
     typealias InboundIn = HTTPServerRequestPart
     typealias OutboundOut = HTTPServerResponsePart

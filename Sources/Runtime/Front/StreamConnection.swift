@@ -36,8 +36,8 @@ final class StreamConnection: ClientConnection {
     }
 
     override func open(on transport: Transport) {
-        // Limit how long sent bytes may stay unacknowledged. The client of a stream sends nothing, so the node needs
-        // this timeout to notice that the client is gone.
+        // Make TCP close the connection if the client does not acknowledge sent bytes in time. The client of a stream
+        // sends no data, so the node needs this timeout to notice that the client is gone.
         let timeout = CInt(clamping: loop.settings.timeouts.pong.milliseconds)
         transport.setOption(CInt(TCP_USER_TIMEOUT), at: CInt(IPPROTO_TCP), to: timeout)
         super.open(on: transport)

@@ -11,6 +11,8 @@ final class StreamedCall: Sendable {
     private let port: FrontPort
     private let connection = Mutex<ConnectionID?>(nil)
 
+    /// Starts to run `command` on the event loop of `port`.
+    ///
     /// - Parameter address: the client's address; nil for internal calls.
     init(_ command: Command, as principal: Principal, from address: NetworkAddress? = nil, on port: FrontPort) {
         self.port = port

@@ -38,8 +38,8 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// The threshold for detecting a jump of the system clock, in milliseconds. The clock has jumped if it differs by
-    /// more than this from the expected time (the monotonic time plus `offset`).
+    /// How many milliseconds the system clock may differ from the expected time. A larger difference means that the
+    /// clock has jumped. The expected time is the monotonic time plus `offset`.
     private static let drift: Int64 = 250
 
     private init() {

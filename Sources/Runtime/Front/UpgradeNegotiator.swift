@@ -7,8 +7,9 @@ import WebSocket
 /// Accepts or refuses requests for a WebSocket or an event stream. Checks the endpoint, the connection limits, the
 /// handshake and the credentials.
 ///
-/// The negotiator belongs to one event loop, and only that loop may use it. It counts refusals in the loop's metrics,
-/// but the caller must write the response.
+/// When the negotiator refuses a request, it only updates the event loop's metrics. The caller must write the response.
+///
+/// Each negotiator belongs to one event loop, and only that loop may use it.
 struct UpgradeNegotiator {
     let loop: FrontLoop
     let shared: FrontShared
@@ -222,10 +223,11 @@ struct UpgradeNegotiator {
 extension RequestHead {
     /// Whether the connection can be reused for another request if this upgrade is refused.
     ///
-    /// The request must have no body. The node would leave the body unread, and later mistake it for the next request.
+    /// Reuse is unsafe if the request has a body. The node would leave the body unread, and later mistake it for the
+    /// next request.
     ///
-    /// The method must be `GET`, because the node's error response has a body. After a `HEAD` request, a proxy expects
-    /// no body, and would mistake the body for the next response.
+    /// Reuse is also limited to `GET` requests. After a `HEAD` request, a proxy expects a response without a body. But
+    /// the node's error response has a body, which the proxy would mistake for the next response.
     fileprivate var allowsReuseAfterRefusal: Bool { isPersistent && method == "GET" && !announcesBody }
 
     /// The origin of the page that sent the request.
@@ -238,7 +240,8 @@ extension RequestHead {
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
     }
 
-    /// Whether the client claims to be the admin console, which stays connected when an operator drains the node. The
-    /// claim is not verified, because a drain only moves load and is not a security measure.
+    /// Whether the client claims to be the admin console. When an operator drains the node, other clients are
+    /// disconnected but the console is not. The node does not verify the claim, because draining is not a security
+    /// measure.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

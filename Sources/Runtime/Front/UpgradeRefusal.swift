@@ -67,8 +67,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The error to send to the client. Nil if several errors are possible, as for `.authentication`; the caller then
-    /// chooses one.
+    /// The error to send to the client. It is nil for a case that covers several different errors, such as
+    /// `.authentication`. The caller must then choose the error.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

@@ -47,8 +47,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // This input may have waited in a buffer, but it still counts as a sign of life. The client's pong may be in
-        // the part of the buffer that is not decoded yet.
+        // Treat buffered input as a sign that the client is alive. The client may already have answered a ping, and its
+        // pong may be further back in the buffer.
         unansweredPings = 0
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
@@ -153,7 +153,8 @@ final class WebSocketConnection: DuplexConnection {
             }
         }
         writePongs(&pongs, &pongCount)
-        // Count the size after decompression, for the reason given in `WireBytes`.
+        // Count the size after decompression. The compressed size could leak secrets through the metrics: see
+        // `WireBytes`.
         loop.counters[.bytesReceived] += UInt64(size)
         submit(&requests, charging: &noOps, size: size)
     }

@@ -83,8 +83,8 @@ final class HTTPStream: Channel, ChannelCore {
     /// Registers the command that produces the streamed response, so that the command is cancelled when the connection
     /// closes. Otherwise, the command would not notice a disconnect until its next write.
     ///
-    /// Only the latest command is stored, because a connection answers one request at a time. A callback on
-    /// ``closeFuture`` for each command would pile up until the connection closes.
+    /// Each command replaces the previous one, because a connection answers one request at a time. Do not use callbacks
+    /// on ``closeFuture`` instead: they cannot be removed, so they would pile up on a long-lived connection.
     func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call

@@ -108,8 +108,8 @@ final class LoginService: Sendable {
         return (minter.token(for: principal, at: now, renewal: renewal), expiry)
     }
 
-    /// Counts a login as waiting. Throws if too many logins are waiting, or if the address must wait after wrong
-    /// passwords.
+    /// Counts a login as in progress. Throws if too many logins are already in progress, or if the client's address has
+    /// recently sent too many wrong passwords.
     private func admitAttempt(_ name: String, _ address: NetworkAddress?, at now: MonotonicTime) throws(Failure) {
         let failure: Failure? = state.withLock { state in
             guard state.waitingOf[address, default: 0] < Self.maximumWaitingOfAddress else {

@@ -37,10 +37,10 @@ extension RESTEndpoint {
         return .seconds(seconds)
     }
 
-    /// Creates a response that says whether the node is drained.
+    /// Creates the response to a request that starts or cancels a drain. During a drain, the node moves its clients to
+    /// other nodes.
     ///
-    /// - Parameter window: the time over which the node moves its clients to other nodes. Pass nil if the node is not
-    ///   drained.
+    /// - Parameter window: how much time the drain takes; nil if the drain was cancelled.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

@@ -5,8 +5,8 @@ import JSON
 import Model
 import Synchronization
 
-/// `GET /api/v1/top-topics`: lists the largest or busiest topics. It includes only topics that the user may read.
-/// Requires the right to monitor, because it looks at every topic.
+/// `GET /api/v1/top-topics`: lists the largest or busiest topics that the user may read. The user needs the `monitor`
+/// permission, because the node must scan every topic to answer.
 extension RESTEndpoint {
     /// The maximum number of topics in the response.
     private static let rankingLimit = 1_000

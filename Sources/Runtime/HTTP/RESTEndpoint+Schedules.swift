@@ -79,8 +79,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Returns a refusal if `creator` may not run the schedule. The check ignores roles and groups that the users file
-    /// no longer gives to `creator`. The node does the same when it runs the schedule.
+    /// Returns a refusal if `creator` may not run the schedule. First removes from `creator` any roles and groups that
+    /// the users file has since taken away. The node also removes them each time it runs the schedule.
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
         await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }

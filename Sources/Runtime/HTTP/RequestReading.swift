@@ -164,8 +164,8 @@ enum RequestReading {
 
     /// The maximum time to live in milliseconds: 100 years, as in all protocols.
     private static let maximumTimeToLive: UInt64 = 3_155_760_000_000
-    /// The largest allowed value for a retention limit: 2⁵³. JavaScript cannot represent all larger integers exactly.
-    /// The `/live` endpoint has the same maximum.
+    /// The largest allowed value for a retention limit: 2⁵³. Above that, JavaScript numbers lose precision. The `/live`
+    /// endpoint has the same maximum.
     private static let maximumRetention: UInt64 = 1 << 53
 
     private static func permission(_ body: JSONView) throws(Refusal) -> PermissionMask? {

@@ -33,8 +33,8 @@ struct StatusCollectors: Sendable {
 
 /// Computes a value once for many concurrent callers. Only one computation runs at a time.
 ///
-/// If a computation is already running when a caller arrives, the caller waits for the next computation. This way it
-/// never gets a stale value.
+/// A caller never gets the result of a computation that began before its call, because that result could be stale. It
+/// waits until that computation ends, and gets the result of the next one.
 actor SharedCollector<Value: Sendable> {
     private let collect: @Sendable () async -> Value
     /// The callers that wait for the next value. Each HTTP connection adds at most one entry, so the limit on

@@ -15,7 +15,7 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
     /// Repairs the local log with records that were fetched from peers.
     func restore(_ records: [Record])
-    /// Tells the log the result of asking the peers for the records of a damaged range.
+    /// Tells the log how a repair ended. `run` is the range of damaged records that this node requested from its peers.
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
     /// Reports that the records up to this local sequence number are replicated. Publishers that are waiting for a
     /// `replicated` ack for these records now get it.
@@ -51,14 +51,14 @@ package final class ControlDriver: Sendable {
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
-        /// The records that were queued after the last element of `inputs`. They are later merged into one input, so
-        /// that peers get them in one frame.
+        /// The records that have arrived since `inputs` was last appended to. They will be added to `inputs` as a
+        /// single element, so that peers get them in one frame.
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
         /// Whether this node has a replication connection to any peer.
         var hasLanes = false
-        /// Whether the log has reported a disk sync to the inbox without waking the control loop.
+        /// Whether the inbox holds a report of a disk sync that was not urgent enough to wake the control loop.
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
@@ -181,10 +181,10 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// Reports that all records up to a local sequence number are durable.
+    /// Tells the control loop that all records up to a local sequence number are on disk.
     ///
-    /// This wakes the control loop if a peer is connected, or if a publisher is waiting (`isAwaited`). Otherwise the
-    /// report stays queued until something else wakes the loop, such as ``wakeForPendingSync()``.
+    /// The loop is woken only if a peer is connected or a publisher is waiting (`isAwaited`). Otherwise the loop finds
+    /// out the next time it wakes, for example after a call to ``wakeForPendingSync()``.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
             inbox.append([.synced(through: sequence)])
@@ -195,8 +195,8 @@ package final class ControlDriver: Sendable {
         if mustWake { wake() }
     }
 
-    /// Wakes the control loop if a report of a disk sync is waiting in its inbox. Call this when a client starts to
-    /// wait for replication.
+    /// Wakes the control loop if the log has finished a disk sync that the loop has not handled yet. Call this when a
+    /// client starts to wait for replication.
     func wakeForPendingSync() {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
     }
@@ -287,8 +287,8 @@ package final class ControlDriver: Sendable {
         updateHasLanes()
     }
 
-    /// Updates the inbox's `hasLanes` flag, which says whether any peer is connected. While the flag is set, new
-    /// records wake the loop at once.
+    /// Sets the inbox's `hasLanes` flag if this node has a replication connection to any peer, and clears the flag
+    /// otherwise. While the flag is set, new records in the inbox wake this driver at once.
     private func updateHasLanes() {
         let hasLanes = core.value.plane.hasLanes()
         let isLate = inbox.withLock { inbox in

@@ -13,8 +13,8 @@ package func raiseDescriptorLimit() -> Int {
 extension FrontSettings {
     /// Lowers the connection limit so that the process needs at most `descriptors` file descriptors.
     ///
-    /// Some descriptors are reserved for log files and peers. Others are reserved for clients that exceed the limit,
-    /// because the node must accept a connection before it can send a refusal.
+    /// Some descriptors are reserved for log files and peers. Others are reserved for turning clients away: even when
+    /// the node is full, it must accept a connection to send the refusal.
     package mutating func fit(descriptors: Int) {
         admission.connectionMargin = min(admission.connectionMargin, descriptors / 8)
         let others = min(256, descriptors / 4) + BusSettings.unauthenticatedLimit(descriptors: descriptors)

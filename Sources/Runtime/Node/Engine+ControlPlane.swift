@@ -46,8 +46,8 @@ extension Engine: ControlPlaneHost {
     }
 
     package func reportRemoval() {
-        // Write the removal to this node's own log. At the next start, the node finds this record, and moves its old
-        // data into a subfolder.
+        // This node was removed from the cluster. Record that in the node's own log. At its next start, the node finds
+        // the record and moves its old data into a subfolder.
         if ledger.read({ $0.registry.departed[identity.id] }) == nil {
             _ = record(DepartureRecord(node: identity.id, name: settings.name, user: ""))
         }

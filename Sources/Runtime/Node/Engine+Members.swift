@@ -103,8 +103,8 @@ extension Engine {
         return nil
     }
 
-    /// Returns a refusal if any live member uses a wire format older than `version`. Call it before you write a record
-    /// that older versions cannot read.
+    /// Checks that every live member supports version `version` of the wire format. Returns nil if they all do, and a
+    /// refusal otherwise. Call it before you write a record that older versions cannot read.
     func refusalOfOldVersions(
         _ version: UInt8 = WireVersions.departures, _ what: String = "members can be removed"
     ) async -> Refusal? {

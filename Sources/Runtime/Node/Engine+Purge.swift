@@ -4,8 +4,8 @@ import Model
 
 /// Purges the names of deleted topics, on an operator's request or when too many have accumulated.
 extension Engine {
-    /// After this many topics have been deleted, the cluster automatically replaces their names with short hashes. At
-    /// this limit, the names use about 4 MB of memory.
+    /// The number of deleted topics that triggers an automatic purge. A purge replaces the names of deleted topics with
+    /// short hashes. This many names use about 4 MB of memory.
     private static let deletedNameLimit = 10_000
     /// How long a purge request waits for the purge record to reach this node's disk.
     private static let purgeLimit: Duration = .seconds(10)
@@ -27,8 +27,9 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names of deleted topics once there are too many. Unlike a purge that an operator requests, this
-    /// automatic purge waits until all members are alive. All members must also run a version that supports purging.
+    /// Makes the cluster forget the names of deleted topics if too many have accumulated. This automatic purge happens
+    /// only if all members are alive and run a version that supports purging. A purge that an operator requests does
+    /// not wait for all members to be alive.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

@@ -78,9 +78,10 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Passes a message from another node to the local event loop with the index `loop`.
+    /// Passes a message to the local event loop with the index `loop`.
     ///
-    /// If `peer` is nil, this is an undeliverable message that is being returned to the loop that sent it.
+    /// `peer` is the node that sent the message. Nil means that the loop sent the message itself, and is getting it
+    /// back because it could not be delivered.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
@@ -230,7 +231,7 @@ extension Engine: NodeServices {
 }
 
 extension ClusterStatus.Member {
-    /// Describes a member that the membership protocol knows. `lane` is the state of this node's connection to the
+    /// Describes a member that this node knows through gossip. `lane` is the state of this node's connection to the
     /// member.
     init(_ member: Member, lane: LaneStatus?, own: NodeID, hasDeparted: Bool) {
         self.init(

@@ -33,8 +33,8 @@ package final class Engine: Sendable {
     let usage: ProcessUsage
     private let counting: Mutex<Task<Void, Never>?>
     let isStopping = Atomic<Bool>(false)
-    /// The current users file. A schedule runs with its creator's rights, so it loses any right that this file no
-    /// longer grants to the creator.
+    /// The current contents of the users file. Each schedule runs with the rights of the user who created it. If the
+    /// file takes a right away from that user, the schedule loses the right too.
     let users = InUse(UserFile())
     private let runner = Mutex<ScheduleRunner?>(nil)
 
@@ -183,7 +183,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Called when the node stops waiting for its peers. If the node has not caught up with them, logs why.
+    /// Logs why the starting node has not received the topics from its peers. Called when the node stops waiting for
+    /// these topics. Logs nothing if they have arrived.
     private func report(_ lag: RegistryLag) {
         switch lag {
         case .noPeer where !settings.join.isEmpty:
@@ -277,8 +278,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs a warning when the system clock has jumped. The node ignores the jump for 10 minutes. Logs a notice when
-    /// the node uses the system clock again.
+    /// Logs a warning when the system clock jumps. Logs a notice when the node's time agrees with the system clock
+    /// again. That can take 10 minutes, because the node ignores a jump for that long.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

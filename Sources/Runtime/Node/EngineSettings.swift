@@ -13,7 +13,7 @@ package struct EngineSettings: Sendable {
     /// Listen addresses for gossip (UDP) and the bus (TCP).
     package let gossip: HostPort
     package let bus: HostPort
-    /// The addresses at which peers and clients reach this node.
+    /// The address to which peers send gossip for this node.
     package let advertisedGossip: HostPort
     package let advertisedBus: HostPort
     package let advertisedFronts: [HostPort]

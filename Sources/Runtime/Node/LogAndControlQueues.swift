@@ -5,9 +5,9 @@ import Synchronization
 ///
 /// The ledger and the control plane depend on each other, so they are set up in three steps:
 ///
-/// 1. Create the ledger, and pass this object as its `queues`.
+/// 1. Create the ledger, passing this object as the argument `queues`.
 /// 2. Create the control plane.
-/// 3. Call ``connect(log:control:)``. No record may be sequenced before this call.
+/// 3. Call ``connect(log:control:)``. Do this before the ledger sequences any record.
 final class LogAndControlQueues: RecordQueues {
     private let state = Mutex(State())
 

@@ -37,8 +37,8 @@ final class LogMonitor: LogObserver {
             // Wake the control plane if a publisher is waiting for a `replicated` ack. If a publisher starts to wait
             // later, the publisher's event loop wakes the control plane instead.
             //
-            // `isAwaited` would be the wrong test here. A client can send a message without asking for an ack, and then
-            // retry it and ask for one. The client is then waiting, although `isAwaited` is false.
+            // Do not test `isAwaited` here: it only says whether the original publish asked for an ack. A client can
+            // publish without asking for an ack, and then ask for one in a retry.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

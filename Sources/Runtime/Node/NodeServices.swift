@@ -9,8 +9,8 @@ package protocol NodeServices: Sendable {
     /// Registers a client event loop. Called once per loop, on that loop, before it accepts connections.
     func register(_ port: FrontPort, loop: Int) -> LoopStart
 
-    /// Tells the node that an event loop is waiting for records to be replicated (see
-    /// ``FrontPort/replicated(through:)``). The records may or may not be on this node's disk yet.
+    /// Tells the node that an event loop has started to wait until some records are replicated. The loop may call this
+    /// before the records are on this node's disk. See ``FrontPort/replicated(through:)``.
     func replicasAreAwaited()
 
     /// Reads from the log.
@@ -20,10 +20,10 @@ package protocol NodeServices: Sendable {
     func describe(
         _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)
 
-    /// Runs an SQL query. `deliver` receives the result in chunks. The last call to `deliver` passes either the final
-    /// chunk or a refusal.
+    /// Runs an SQL query, and passes the result to `deliver` in chunks. If the query fails, `deliver` gets a refusal
+    /// and is not called again.
     ///
-    /// - Parameter owner: the query counts toward the quota of this user or address.
+    /// - Parameter owner: the user or address whose quota the query uses.
     func query(
         _ task: QueryTask, for owner: QuotaOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
@@ -143,8 +143,8 @@ package struct NodeIdentity: Sendable, Equatable {
     }
 }
 
-/// The initial state of a client event loop: a consistent snapshot of the node after the record with the local sequence
-/// number `deliveredThrough`. The loop receives later records in its mailbox.
+/// The initial state of an event loop that serves clients. It is a consistent snapshot of the node, and covers all
+/// records up to the local sequence number `deliveredThrough`. The loop receives later records in its mailbox.
 package struct LoopStart {
     package let ledger: any Ledger
     package let location: ShardLocation

@@ -54,7 +54,7 @@ struct NodeStop {
         // Wait for acknowledgements even if this node has no clients left, because it may have delivered queue group
         // messages to clients on other nodes.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
-        // Some clients ignore the close frame, so limit how long to wait for them.
+        // The wait needs a time limit, because some clients ignore the close frame.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit
         await wait(atMost: grace) { await front.clientCount() == 0 }
         _ = await front.pauseGroups()

@@ -14,7 +14,8 @@ struct Reload: Sendable {
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>
-    /// The current users file, which limits the rights that schedules run with.
+    /// The current contents of the users file. Schedules need this file, because each schedule runs with the rights of
+    /// the user who created it.
     let users: InUse<UserFile>
     let logger: Logger
 

@@ -10,10 +10,10 @@ package protocol RecordQueues: Sendable {
     var hasRoom: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
-    /// Wakes the log thread and the control plane, if they need to process the queued batches. The caller does not hold
-    /// the sequencer's lock.
+    /// Wakes the log thread and the control plane if queued batches are waiting for them. Call this without holding the
+    /// sequencer's lock.
     ///
-    /// - Parameter defersLog: if true, this call does not wake the log thread. A later call will.
+    /// - Parameter defersLog: pass true to let the log thread sleep until a later call.
     func wakeReaders(defersLog: Bool)
 }
 
@@ -35,8 +35,8 @@ package final class SharedLedger: Sendable {
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
     /// See ``Ledger/lastTopicChange``. Event loops read it for every input, so it is atomic and needs no lock.
     let lastTopicChange = Atomic<UInt64>(0)
-    /// If this is false, no event loop has a backlog of topic changes. The loops check for a backlog on every request,
-    /// so this flag is atomic and they can read it without the lock.
+    /// Whether some event loop might have a backlog of topic changes. The loops check this flag on every request. It is
+    /// atomic, so that they do not need to take the lock.
     private let mayHaveTopicChangeBacklog = Atomic(false)
     /// A copy of ``LoopMailboxes/isFullForPeers``. Replication checks this flag for every frame. The copy is atomic, so
     /// the check needs no lock.
@@ -47,7 +47,8 @@ package final class SharedLedger: Sendable {
         var mailboxes: LoopMailboxes
         /// Why the disk does not accept records at present; nil while it accepts them.
         var trouble: String?
-        /// Whether the node still accepts topic deletions during `trouble`. Deleting topics frees disk space.
+        /// Whether clients can still delete topics while `trouble` is set. This is allowed when the disk is full,
+        /// because deleting topics frees space.
         var takesDeletions = false
         /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
@@ -70,10 +71,12 @@ package final class SharedLedger: Sendable {
         wakes.withLock { $0[loop] = wake }
     }
 
-    /// Makes this node refuse new records because its disk has a problem. Pass nil when the problem is over.
+    /// Makes this node refuse new records because its disk has a problem.
     ///
-    /// - Parameter takesDeletions: whether clients can still delete topics and change a topic's retention. Pass true if
-    ///   the only problem is a full disk.
+    /// - Parameters:
+    ///   - trouble: a description of the problem; nil when the problem is over.
+    ///   - takesDeletions: if true, clients can still delete topics and change retention settings. Pass true if the
+    ///     only problem is a full disk.
     package func setTrouble(_ trouble: String?, takesDeletions: Bool = false) {
         state.withLock {
             $0.trouble = trouble
@@ -141,8 +144,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Returns an event loop's initial state and empties its mailbox, in one atomic step. The returned state already
-    /// reflects the records that were in the mailbox.
+    /// Returns an event loop's initial state. In the same atomic step, discards the records that are queued for the
+    /// loop, because the returned state already includes them.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -193,7 +196,7 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    /// Call this method after each change to the mailboxes, while holding the lock.
+    /// Updates `isFullForPeers`. Call this method after each change to the mailboxes, while holding the lock.
     private func noteSize(of mailboxes: LoopMailboxes) {
         isFullForPeers.store(mailboxes.isFullForPeers, ordering: .relaxed)
     }
@@ -238,8 +241,8 @@ package final class LoopLedger: Ledger, Sendable {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
-        // If no publisher is waiting for a disk sync, wake the log thread only after the messages are delivered. If
-        // woken now, it could take this event loop's CPU core and delay the deliveries.
+        // If no publisher is waiting for a disk sync, deliver the messages before waking the log thread. Otherwise the
+        // log thread could take this event loop's CPU core and delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
@@ -338,7 +341,10 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     private let skipped: @Sendable (AbsentRange) -> Void
     package let origin: Origin
 
-    /// - Parameter skipped: tells the log about a range of records that no node has any more.
+    /// Wraps the shared sequencer for use by the control plane.
+    ///
+    /// - Parameter skipped: called with each range of records that are lost on all nodes. It must pass the range on to
+    ///   the log.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped

@@ -12,8 +12,8 @@ struct PusherEndpoint: Sendable {
 
     /// The API lists the users of a presence channel only if the channel has at most this many connections.
     ///
-    /// The value is twice the number of subscribers that a channel allows. The margin is needed because a channel can
-    /// get too many subscribers when clients join on several nodes at once.
+    /// A presence channel normally accepts only half as many connections. But it can exceed its own limit when clients
+    /// join on several nodes at once, and the list should still work then.
     private static let listedConnections = 2 * ShardSettings().presence.listedMembersOfUsers
 
     init(rest: RESTEndpoint) {

@@ -13,7 +13,8 @@ struct MessageBatch {
         let offset: UInt64
         let partition: Partition
         let storedSize: UInt32
-        /// The lengths of the parts. The length of a missing key is −1.
+        /// The lengths in bytes of the message's key, event name, user name and payload. `key` is −1 if the message has
+        /// no key.
         let key, event, user, payload: Int32
     }
 

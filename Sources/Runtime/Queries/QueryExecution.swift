@@ -126,7 +126,7 @@ final class QueryExecution {
         return false
     }
 
-    /// Prepares a live query to run its statement again, by choosing which messages that run will read.
+    /// Chooses which messages a live query will read the next time that it runs its statement.
     func startPass() {
         let now = source.sequence()
         for reader in readers { reader.startPass(through: now, isIncremental: shape?.isIncremental ?? false) }

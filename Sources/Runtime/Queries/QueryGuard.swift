@@ -10,8 +10,10 @@ enum QueryStop: Error, Sendable {
     case refusal(Refusal)
 }
 
-/// Enforces a query's limits on time and rows. It runs in the node's process, not in the worker. Any thread may request
-/// a stop. Everything else must be called on the thread that runs the query.
+/// Enforces a query's limits on time and rows. The guard runs in the node's process, not in the query's worker process.
+///
+/// Any thread may call `cancel()` or `reachTimeLimit(after:)` to stop the query. Call the other methods only on the
+/// thread that runs the query.
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
@@ -60,7 +62,7 @@ final class QueryGuard: @unchecked Sendable {
 
     func resetPassRows() { passRows = 0 }
 
-    /// How many more rows would put the query over a row limit. For example, if 10 more rows are allowed, this is 11.
+    /// The number of rows that the query may still return, plus 1. That many more rows would exceed a row limit.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

@@ -89,12 +89,13 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// Returns the time limit and the byte limit that appear in the query's statistics.
+    /// Returns the limits on time and bytes to show in the query's statistics. Both the client and the node can set
+    /// each limit.
     ///
-    /// - If the client has set no limit, the node's limit is reported.
-    /// - Otherwise, a normal query reports the lower of the two limits.
-    /// - A live query reports the client's limit even if it is higher. The client's limit covers the whole query, but
-    ///   the node's limit covers only one execution of the statement.
+    /// - If the client has set none, the result is the node's limit.
+    /// - If both have set one, the result is normally the lower limit.
+    /// - For a live query, the client's limit is used even if it is higher. A live query runs its statement many times.
+    ///   The node's limit applies to each run, but the client's limit applies to all runs together.
     private static func limits(of query: Query, _ settings: QuerySettings) -> QueryLimits {
         var limits = query.limits
         let (time, bytes) = (limits.time ?? settings.time, limits.bytes ?? settings.bytes)
@@ -208,8 +209,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return execution
     }
 
-    /// Sends the collected rows to the client if they have waited long enough. Then asks the worker process for more
-    /// rows, and waits for its answer. The worker returns at most enough rows to fill the current chunk of the result.
+    /// Asks the worker process for more rows, and waits for its answer. The worker returns no more rows than fit in the
+    /// current chunk of the result. Before asking, this method sends the client any rows that have waited long enough.
     private func advance(_ execution: QueryExecution) throws(QueryStop) {
         guardian.yieldTurn()
         try guardian.check()
@@ -227,7 +228,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
-    /// When a row's size is estimated, the first 32 bytes of each column name are not counted.
+    /// A column name longer than this many bytes adds its extra bytes to the estimated size of each row.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -347,8 +348,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
-        // Start a timer only if none is pending. Each timer schedules the next one, so without this check every call of
-        // `resume()` would add another repeating timer.
+        // Keep at most one timer. When a timer fires, this code runs again and starts the next timer. So an extra timer
+        // would never go away, and every call of `resume()` would add one.
         guard !control.withLock({ exchange(&$0.hasCheckTimer, with: true) }) else { return }
         _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in
             self?.control.withLock { $0.hasCheckTimer = false }

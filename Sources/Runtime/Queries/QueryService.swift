@@ -37,8 +37,8 @@ package final class QueryService: Sendable {
 
     /// The number of active queries, as reported in the public metrics.
     ///
-    /// Scheduled queries are not counted. A schedule can still run after its creator has lost access to the data. This
-    /// metric would show the creator how long the query takes, which could reveal something about the data.
+    /// Scheduled queries are left out for privacy. A user who has lost access to a topic may still have a schedule that
+    /// queries the topic. By watching this metric, the user could time that query and learn something about the data.
     var countOfClients: Int { state.withLock { $0.open.values.count(where: { !$0.isOfSchedule }) } }
 
     func run(

@@ -12,8 +12,8 @@ package struct QuerySettings: Sendable {
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
-    /// The maximum number of active queries per user: a quarter of `queries`, but at least 4, which is the limit for
-    /// one connection. Anonymous clients with the same address count as one user.
+    /// The maximum number of active queries per user: a quarter of `queries`, but at least 4. Anonymous clients with
+    /// the same address count as one user.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2

@@ -26,7 +26,7 @@ package struct QuerySource: Sendable {
         }
     }
 
-    /// Returns the cursor from which a read yields only the newest `count` messages of a topic.
+    /// Returns a cursor that points just before the newest `count` messages of a topic.
     func start(
         ofLast count: Int, _ topic: TopicName, generation: UInt32, _ guardian: QueryGuard
     ) throws(QueryStop) -> Cursor {

@@ -46,18 +46,17 @@ final class QueryThreads: Sendable {
 
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
-/// A query needs a *turn* (a time slice) to run. It can give up its turn only at certain points: when its worker
-/// process sends a report, and after it has read each MiB of messages. If the running query does not reach such a point
-/// in time, the next query starts anyway.
+/// A query needs a *turn* (a time slice) to run. It can give up its turn only when its worker process sends a report,
+/// or when it has read another MiB of messages. That can take long, so a query that has waited for `timeout` starts
+/// anyway.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// The longest time that a query waits for its turn. After that, the query starts even if the running query has not
-    /// paused.
+    /// How long a query waits for its turn at most. After that, it starts anyway and runs alongside the other queries.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
-        /// The queries that may run right now, and when each one's turn began.
+        /// The queries that have a turn right now, and when each turn began.
         var turns: [ObjectIdentifier: MonotonicTime] = [:]
         var waiting: [Waiting] = []
         var count: UInt64 = 0
@@ -131,8 +130,8 @@ final class QueryTurns: Sendable {
 /// The state that all queries of one user (``QuotaOwner``) share.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The serial number of the last time slice that this owner's queries got. The owner with the lowest number has
-    /// waited longest and goes next.
+    /// The serial number of the latest time slice that one of this user's queries got. The user with the lowest number
+    /// has waited longest and goes next.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

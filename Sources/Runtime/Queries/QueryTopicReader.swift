@@ -14,8 +14,8 @@ final class QueryTopicReader {
     private let viewer: Principal?
     private let source: QuerySource
     private let guardian: QueryGuard
-    /// The query sees only a fixed range of messages while its statement is being executed. The range starts after the
-    /// cursor `base`, and ends at the local sequence number `through`.
+    /// The start of the range of messages that the query sees. The range begins after this cursor and ends at the local
+    /// sequence number `through`. It does not change while the SQL statement runs.
     private var base = Cursor()
     private var through: UInt64
     /// The cursor up to which a live query has read.
@@ -60,8 +60,8 @@ final class QueryTopicReader {
             for location in page.locations {
                 guard batch.size < MessageBatch.fullSize else { break }
                 try guardian.step(Int(location.size))
-                // If the message is not at this location, its log file was deleted or compacted after the lookup. Look
-                // up the location once more. If the message is still missing, skip it.
+                // `append` fails if the message's log file was deleted or compacted after the lookup. After the first
+                // failure, look up the message again. After the second failure, skip the message.
                 if !append(location, of: page, to: &batch, using: &reader), missed != location.sequence {
                     missed = location.sequence
                     break
@@ -76,8 +76,8 @@ final class QueryTopicReader {
         }
     }
 
-    /// Adds a message to the batch, unless it is a deleted row or a row that the user may not see. Returns false if the
-    /// message is no longer at this location.
+    /// Adds the message at `location` to the batch. Skips deleted rows, and rows that the user may not see. Returns
+    /// false if the message is no longer stored there.
     private func append(
         _ location: MessageLocation, of page: SurveyPage, to batch: inout MessageBatch.Writer,
         using reader: inout MessageReader
@@ -131,19 +131,19 @@ final class QueryTopicReader {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // While the disk rejects writes, the log omits the unwritten records, so the page can end earlier than
-        // requested. Remember where it really ended. Otherwise a live query could treat the omitted records as already
-        // read.
+        // If the disk rejects writes, some records are not in the log yet, and the page ends before them. Remember
+        // where the page ended, so that a live query does not treat those records as already read.
         if page.through < through { self.through = min(self.through, page.through) }
-        // The total appears in the statistics that the client receives. If the table has hidden rows, the total would
-        // reveal their number, so report 0.
+        // The client sees `total` in the query's statistics. Report 0 if the table has rows that the client may not
+        // read. The real total would reveal how many such rows exist.
         guardian.figures.sources[number].total = hidesRows(page) ? 0 : UInt64(page.total)
         return page
     }
 
     // MARK: Live
 
-    /// Records that a live query has read all messages that it currently sees.
+    /// Marks all messages up to the local sequence number `through` as read. Call this after each execution of a live
+    /// query.
     func recordProgress() throws(QueryStop) {
         while true {
             let page = try survey(reached, through: through, limit: 65_536)

@@ -69,7 +69,7 @@ struct RowAllowance {
 
 /// Asks for the next messages of a topic.
 package struct BatchRequest {
-    /// The maximum value of `limit`, and of the count in ``Start/newest(_:)``.
+    /// The maximum number of messages that a request can ask for, either with `limit` or with ``Start/newest(_:)``.
     static let largestCount = 8_192
 
     enum Start {
@@ -81,8 +81,8 @@ package struct BatchRequest {
         case after(Cursor)
     }
 
-    /// The topic to read, as an index into the worker's assigned topics. This keeps the worker from requesting any
-    /// other topic.
+    /// The topic to read, as an index into the list of topics that the worker was given. A worker cannot send a topic
+    /// name, so it cannot ask for a topic outside that list.
     let topic: Int
     var start: Start
     let from: WallTime?
@@ -236,8 +236,8 @@ extension ResultShape {
     private static let takenLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // Each column's `taken` set holds the field names that earlier columns already use. To save space, encode only the
-    // names that each column adds to the set. Key columns do not use the set.
+    // `QueryColumn.taken` holds the field names that earlier columns already use, so it grows from column to column. To
+    // save space, encode only the names that are new in each column. Key columns do not use `taken`.
     fileprivate func encode(into writer: inout ByteWriter) {
         var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in

@@ -28,8 +28,9 @@ final class WorkerProcess {
         for option in [SO_RCVTIMEO, SO_SNDTIMEO] {
             setsockopt(ends[0], SOL_SOCKET, option, &timeout, socklen_t(MemoryLayout<timeval>.size))
         }
-        // Reset SIGCHLD to its default, in case the node's parent set it to "ignore". With "ignore", the system reaps
-        // workers automatically, so `stop` could kill an unrelated process that has reused a worker's id.
+        // Reset SIGCHLD to its default, in case the node's parent set it to "ignore". With "ignore", the system frees a
+        // worker's process id as soon as the worker exits. Another process could then get that id, and `stop` would
+        // kill the wrong process.
         signal(SIGCHLD, SIG_DFL)
         let variables = Self.inheritedVariables.compactMap { name in
             getenv(name).map { "\(name)=\(String(cString: $0))" }

@@ -27,7 +27,9 @@ struct WorkerSocket {
         }
     }
 
-    /// - Parameter mayWait: called before each system call. Returning false ends the wait.
+    /// Waits for the next frame and returns its content.
+    ///
+    /// - Parameter mayWait: called before each system call. Return false to stop waiting.
     func receive(while mayWait: () -> Bool) throws(Failure) -> [UInt8] {
         let length = try receive(4, while: mayWait).reduce(0) { $0 << 8 | Int($1) }
         guard length <= frameLimit else { throw .tooLarge }

@@ -155,7 +155,8 @@ final class ScheduleRunner: Sendable {
         var refusal: Refusal?
         /// The topics that the schedule used.
         var topics: [String] = []
-        /// The generation of each of these topics. Deleting and recreating a topic increases its generation.
+        /// The generation of each topic in `topics`. A topic's generation increases when the topic is deleted and
+        /// created again.
         var generations: [UInt32] = []
     }
 

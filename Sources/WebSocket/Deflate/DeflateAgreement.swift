@@ -57,8 +57,7 @@ package struct DeflateAgreement: Equatable, Sendable {
 /// The compression window: the maximum distance of a back-reference. Roost uses only two window sizes, so that many
 /// receivers can share one compressed copy of a message.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
-    /// 4 KiB, the default. A larger window would make compression slower, and most chat messages are shorter than 4 KiB
-    /// anyway.
+    /// 4 KiB, the default. Most chat messages are shorter than this, and a larger window would slow down compression.
     case standard = 12
     /// 512 bytes, for clients that ask for a window below 4 KiB.
     ///

@@ -46,7 +46,7 @@ package struct RequestHead: Equatable, Sendable {
     /// Unicode combining marks, which Swift takes quadratic time to compare.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
-        // A short URL cannot exceed the limit, because each non-ASCII byte takes three characters (`%XX`).
+        // Each non-ASCII byte takes three characters (`%XX`), so a short URL cannot contain too many of them.
         guard target.utf8.count > 3 * limit else { return }
         var rest = Array(target.utf8)[...]
         while let byte = rest.popFirst() {

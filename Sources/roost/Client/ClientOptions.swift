@@ -40,8 +40,8 @@ struct ClientOptions: ParsableArguments {
         return addresses
     }
 
-    /// Returns the address at which clients connect to `member`. If the first URL that the user gave uses TLS, returns
-    /// the member's TLS address.
+    /// Returns the address at which clients connect to `member`. The address uses TLS if the user's first server URL
+    /// does.
     func address(of member: JSONView) throws(CommandFailure) -> ServerAddress {
         let first = try addresses()[0]
         let hostPort = member[first.isSecure ? "tlsListen" : "listen"]?.string

@@ -1,6 +1,6 @@
 import RoostClient
 
-/// When a command stops trying to connect.
+/// Decides how long a command keeps trying to connect.
 enum RetryPolicy {
     /// Stop whenever no node is reachable, even after an earlier successful connection.
     case untilUnreachable

@@ -42,8 +42,8 @@ private struct CatchingUp {
     /// The minimum number of members to wait for. A node that has just started lists only itself as a member, so
     /// without this minimum the check could succeed too early.
     let fewest: Int
-    /// For each replicated log, the position that every member must reach: the highest position that any member has
-    /// synced. The target is set the first time that all members answer, and does not change afterwards.
+    /// For each replicated log, the position that every member must reach. It is nil until all members have answered.
+    /// It is then set once, to the highest position that any member has synced.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }

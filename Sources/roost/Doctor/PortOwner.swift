@@ -2,7 +2,8 @@ import CEpoll
 import Glibc
 import Model
 
-/// Whether a port is free for the node and, if not, which process uses the port (see `proc_pid_net(5)`).
+/// Whether a port is free for the node. If the port is taken, this also identifies the process that uses it, based on
+/// `/proc` (see `proc_pid_net(5)`).
 enum PortState: Sendable {
     case free
     /// The port is in use. The owner is nil if the system does not identify the process.

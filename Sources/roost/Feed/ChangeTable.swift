@@ -78,7 +78,7 @@ struct ChangeTable {
         return missing
     }
 
-    /// Removes the feed's tables and triggers. Returns the number of triggers.
+    /// Removes the feed's tables and triggers. Returns how many triggers were removed.
     func uninstall() throws(CommandFailure) -> Int {
         try file.transaction("IMMEDIATE") { () throws(CommandFailure) in
             let triggers = try file.rows(
@@ -95,8 +95,8 @@ struct ChangeTable {
         }
     }
 
-    /// A random id that was generated for this database when the triggers were first installed. It is part of every
-    /// message id.
+    /// The random id of this database, generated when the triggers were first installed. The id of every message
+    /// published from the database includes this id.
     var id: String {
         get throws(CommandFailure) { try file.rows("SELECT id FROM \(Self.identity)").first?[0].text ?? "" }
     }

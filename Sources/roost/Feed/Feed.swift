@@ -14,15 +14,15 @@ final class Feed {
     private let publisher: FeedPublisher
     private let plan: Plan
     private var tables: [String: FedTable] = [:]
-    /// SQLite's schema version, used to detect schema changes.
+    /// Two earlier values of SQLite's schema version. If the current version differs, the schema has changed.
     ///
-    /// - `schema`: the version when the table definitions were last read.
-    /// - `comparedSchema`: the version when all tables were last compared with their topics.
+    /// - `schema`: the version when the feed last read the table definitions.
+    /// - `comparedSchema`: the version when the feed last compared all tables with their topics.
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the newest change at the time when the feed last compared the table with its
-    /// topic. The comparison has already published the changes up to this number, so the feed skips them.
+    /// For each table, the number of the last change that the feed can skip. The feed already published the changes up
+    /// to this number when it compared the whole table with its topic.
     private var comparedThrough: [String: Int64] = [:]
     /// For each row, the sequence number up to which its changes are already published.
     ///
@@ -108,8 +108,8 @@ final class Feed {
         return gone.sorted { $0.name < $1.name }
     }
 
-    /// Publishes the differences between a table and its topic. The differences stay in memory until they are
-    /// published.
+    /// Compares a database table with its topic, and publishes each row that was added, changed or deleted. All of
+    /// these rows are collected in memory first. Returns the number of published rows.
     private func compare(_ table: FedTable) async throws(CommandFailure) -> Int {
         var known = try await topics.rows(of: table.topic)
         let (newest, rows) = try file.transaction { () throws(CommandFailure) -> (Int64, [FedRow]) in

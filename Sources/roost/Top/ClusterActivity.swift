@@ -8,7 +8,7 @@ struct ClusterActivity: Sendable {
     var topics: [Topic] = []
     /// Sorted by queued bytes, highest first.
     var connections: [Connection] = []
-    /// A note that tells the user which data they are not allowed to see.
+    /// A note for the user. It says which data is left out for lack of permission.
     var note: String?
 
     struct Node: Sendable {
@@ -18,7 +18,8 @@ struct ClusterActivity: Sendable {
         var published: Double?
         var delivered: Double?
         var connections: Double?
-        /// The replication lag of this node in records: the highest value that the other nodes report for it.
+        /// How many records this node is behind in replication. Each of the other nodes reports a number, and this is
+        /// the highest.
         var lag: Double?
         /// CPU usage as a percentage of one core.
         var processor: Double?

@@ -1,19 +1,19 @@
 import Model
 
-/// One attempt to collect a consumer's newest record from all reachable nodes.
+/// One attempt to collect a consumer's newest record from all reachable nodes. Such an attempt is called a *claim*.
 ///
-/// A node makes a claim before it opens a consumer or cleans up after a failed node. It needs answers from a majority
-/// of the nodes. Normally, every acknowledged write is also stored on a majority. Any two majorities overlap, so at
-/// least one answer contains the last acknowledged write.
+/// A node makes a claim before it opens a consumer, and before it cleans up after a failed node. The claim needs
+/// answers from a majority of the nodes. Normally, every acknowledged write is also stored on a majority. Any two
+/// majorities overlap, so at least one answer contains the latest acknowledged write.
 ///
-/// This guarantee does not hold if the cluster has more nodes than the setting `replicas`. For example, with 5 nodes
-/// and `replicas: 3`, a write may be on only 2 nodes. The other 3 form a majority that has not seen it.
+/// This guarantee does not hold if the number of nodes is greater than the setting `replicas`. For example, with 5
+/// nodes and `replicas: 3`, a write may be on only 2 nodes. The other 3 form a majority that has not seen it.
 struct ConsumerClaim {
-    /// How often a claim retries the nodes that it could not reach.
+    /// How long to wait before asking an unreachable node again.
     static let retry: Duration = .milliseconds(250)
-    /// How long a claim waits for a node that appears reachable.
+    /// How long this node waits for an answer from a node that seems to be reachable.
     private static let reachableNodeTimeout: Duration = .seconds(3)
-    /// A claim fails if no majority has answered within this time.
+    /// How long this node waits for a majority of the nodes to answer. After that, the claim fails.
     private static let timeout: Duration = .seconds(5)
 
     /// The request to open the consumer; nil if the claim is for a cleanup.

@@ -1,23 +1,25 @@
 import Model
 
-/// Decides which connection holds each consumer. The directory also stores each consumer's saved state (its *record*),
-/// and publishes the will messages of MQTT clients. The directory runs on one event loop of each node.
+/// Decides which connection holds each consumer. The directory also stores each consumer's saved state (its *record*).
+/// When an MQTT client's connection is lost, the directory publishes the client's *will*, a message prepared for this
+/// event. The directory runs on one event loop of each node.
 ///
 /// To open a consumer, node A asks all reachable nodes for the consumer's record (``ConsumerClaim``). If a connection
 /// on node B holds the consumer, node B first takes the consumer away from that connection. Then B answers with the
 /// up-to-date record.
 ///
-/// A client may lack the rights to open an existing consumer (``ConsumerRights``). This is not an error: the directory
-/// gives the client a separate consumer instead. So an MQTT client can keep its client id after it has lost some
-/// rights.
+/// If a client lacks the rights to open an existing consumer (``ConsumerRights``), it gets a separate consumer instead
+/// of an error. So an MQTT client that has lost some rights can still connect with the same client id.
 package struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// A consumer's record has a version number, the *term*. In a conflict, the highest term wins. Opening the consumer
-    /// raises the term by at least `termStep`. The cleanup after a disconnect raises it by at most 1. So if both happen
-    /// at once, the consumer stays open.
+    /// The minimum amount by which opening a consumer raises its *term*, the version number of its stored state. In a
+    /// conflict, the highest term wins.
+    ///
+    /// One node may open a consumer while another node saves it as disconnected. Saving raises the term by at most 1,
+    /// so the node that opens the consumer wins.
     private static let termStep: UInt64 = 256
     /// The maximum number of waiting inquiries (questions from other nodes) about one consumer. Further inquiries are
     /// rejected at once.
@@ -43,19 +45,19 @@ package struct ConsumerDirectory {
     /// For each group, the users who are currently connected as members.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
-    /// The write budget for opening and closing consumers. It is separate from the budget for saves, so that frequent
-    /// saves cannot keep a user's clients from reconnecting.
+    /// Limits the writes that open and close consumers. Writes that save a consumer's progress have a separate budget,
+    /// so they cannot use up this one and keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// The writes made since the last call of `drainWrites`. Each names the holder to notify once the write is
-    /// replicated.
+    /// The writes made since the last call of `drainWrites`. `holder` is the address of the open consumer that must be
+    /// notified once the write is replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
         let address: ConsumerAddress
         let isAdmin: Bool
-        /// The consumer's latest record. If the consumer does not need to be stored, the record has the status `ended`,
-        /// even though the consumer is still open.
+        /// The consumer's latest record. A consumer that has neither an expiry time nor a will does not need to be
+        /// stored. Its record therefore has the status `ended` from the start.
         var record: ConsumerRecord
     }
 
@@ -67,7 +69,9 @@ package struct ConsumerDirectory {
     }
 
     /// Returns the writes that the directory has made since the last call. Call this after each input to the directory.
-    /// Each write names a `holder`, which the caller must notify once the write is replicated.
+    ///
+    /// For each write, `holder` is the address of the consumer that waits for it. The caller must notify that consumer
+    /// once the write is replicated.
     package mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
@@ -117,8 +121,8 @@ package struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // `table.merge` may have written a row, which the shard must then deliver. The shard delivers the directory's
-        // writes after each of the directory's timers, so start a short timer.
+        // `table.merge` may have written a row. The shard delivers such rows whenever one of the directory's timers
+        // fires, so start a short timer.
         reviews.wakeSoon(&turn)
     }
 
@@ -127,12 +131,14 @@ package struct ConsumerDirectory {
 
     // MARK: Rights
 
-    /// Updates a consumer's record after its connection has gained rights. If the connection has lost any right, the
-    /// record stays unchanged, because the consumer's subscriptions may need that right.
+    /// Stores a connection's new rights in its consumer's record. A client needs the stored rights to open the consumer
+    /// later.
     ///
-    /// Does nothing for a separate consumer (see ``ConsumerRights/separateKey(for:)``). A separate consumer is meant
-    /// for clients with one exact set of rights. If its record required more rights, those clients could no longer open
-    /// it.
+    /// Does nothing in two cases:
+    ///
+    /// - The connection has lost a right. The consumer's subscriptions may still need that right.
+    /// - The consumer is a substitute for clients with fewer rights (see ``ConsumerRights/separateKey(for:)``). Storing
+    ///   more rights would lock these clients out.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -145,10 +151,11 @@ package struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether the client must use another consumer instead of `key`.
+    /// Whether the client must use a separate consumer (see `ConsumerRights.separateKey(for:)`) instead of the one that
+    /// it asked for.
     ///
-    /// A client that lacks the rights to open `record` gets a separate consumer (see
-    /// `ConsumerRights.separateKey(for:)`). If that separate consumer already exists, the client always goes there.
+    /// This is the case if the client lacks the rights to open the requested consumer, or if the separate consumer
+    /// already exists.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {
@@ -188,13 +195,14 @@ package struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
-    /// Charges the user's ``WriteBudget`` for the record that is written when a consumer is opened. Returns false if
-    /// the user must wait.
+    /// Opening a consumer writes a record. This method charges the record's size to the user's ``WriteBudget``. Returns
+    /// false if the user has written too much and must wait.
     private mutating func chargeOpening(
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // If the request will be redirected to another consumer, the user is charged after the redirect, not now.
+        // Do not charge for a group. If the client will be redirected to another consumer, do not charge yet: the user
+        // pays when that consumer is opened.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -261,10 +269,10 @@ package struct ConsumerDirectory {
         return try table.write(holder.record).get()
     }
 
-    /// Checks that a record fits within the storage quotas. Returns nil if it does.
+    /// Checks that a consumer's record fits within the storage quotas. Returns nil if it does.
     ///
-    /// A group's record is charged to one of the group's users. If that user's quota is full, the method picks another
-    /// user, so that one full quota cannot block the whole group.
+    /// The record of a consumer group counts toward the quota of one user in the group. If that user has no room, the
+    /// method charges the record to another user in the group. So one full quota cannot block the whole group.
     private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
         guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
         var moved = record
@@ -290,9 +298,9 @@ package struct ConsumerDirectory {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
-        // A node that has just started does not know all live nodes yet. So it may wrongly ask to clean up a consumer
-        // as abandoned. Refuse if the consumer is open here, or if the process that wrote the consumer's record is
-        // still running.
+        // The other node may be asking to clean up the consumer because it looks abandoned. That node can be wrong if
+        // it has just started and does not know all live nodes yet. So refuse if the consumer is open on this node, or
+        // if the process that wrote its record is still running.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -330,9 +338,9 @@ package struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    /// Resumes the work that was waiting for a consumer to become free. Answers inquiries from other nodes, and
-    /// continues this node's attempt to open or clean up the consumer. Does nothing while a connection on this node
-    /// holds the consumer.
+    /// Resumes the work that had to wait while the consumer was in use. First answers the nodes that have asked about
+    /// the consumer. Then continues this node's own attempt to open it or clean it up. Does nothing if a connection on
+    /// this node is still using the consumer.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
         for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
@@ -371,8 +379,8 @@ package struct ConsumerDirectory {
         if !request.resumes { previous?.expiry = .zero }
         if previous != nil { try applyDeadlines(to: &previous!, at: now) }
         if previous?.status == .ended { previous = nil }
-        // Derive the term (the record's version number) from the clock. This way, the new term is higher than earlier
-        // terms even if all earlier records of this consumer have been deleted.
+        // The term is the version number of the consumer's record, and must always increase. Base it on the clock, so
+        // that it increases even if all earlier records of this consumer have been deleted.
         let term = max(UInt64(clamping: now.milliseconds) &* Self.termStep, (newest?.version.term ?? 0) + Self.termStep)
         var record = ConsumerRecord(
             key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
@@ -418,8 +426,8 @@ package struct ConsumerDirectory {
         reviews.append(group, &turn)
     }
 
-    /// Checks whether consumers need a cleanup. A consumer is due for this check when its record changes or it reaches
-    /// a deadline. Each call checks only a limited number of consumers.
+    /// Cleans up consumers where necessary. It looks only at consumers whose record has changed or whose deadline has
+    /// come, and only at a limited number of them per call.
     mutating func reviewsAreDue(_ turn: inout Turn) {
         for key in reviews.removeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
             review(key, &turn)
@@ -456,8 +464,8 @@ package struct ConsumerDirectory {
         usersOfGroups[group] != nil || table.isReferenced(group)
     }
 
-    /// Checks the deadlines of a consumer that has no connection. Publishes the consumer's will message if it is due,
-    /// and ends the consumer if it has expired. Then stores the updated record.
+    /// Handles the deadlines of a consumer whose client is disconnected. If the consumer's last will is due, publishes
+    /// the will. If the consumer has expired, ends the consumer. Then stores the updated record.
     private mutating func cleanUp(_ record: ConsumerRecord, _ turn: inout Turn) {
         var record = record
         if record.version.writer == ledger.origin {
@@ -474,8 +482,8 @@ package struct ConsumerDirectory {
         }
     }
 
-    /// Marks a consumer as having no connection. Publishes the consumer's will (a message to send after it disconnects)
-    /// if that message is due. Ends the consumer if it has expired.
+    /// Marks a consumer as disconnected, and checks its two deadlines. If its will (a message to send after it
+    /// disconnects) is due, publishes the will. If the consumer has expired, ends the consumer.
     private func applyDeadlines(to record: inout ConsumerRecord, at now: WallTime) throws(Refusal) {
         record.release(at: now)
         let absence = max(.zero, now - record.since)

@@ -6,10 +6,11 @@ import Model
 package enum ConsumerKey: Hashable, Sendable {
     /// A consumer that belongs to only one connection at a time.
     case exclusive(user: [UInt8], name: [UInt8])
-    /// The consumer that reads a filter on behalf of a group, and dispatches the messages to the group's members.
+    /// A consumer that works for a group. It reads the topics that match the filter, and hands their messages to the
+    /// group's members.
     case group(TopicFilter, name: [UInt8])
 
-    /// The key of a subscription's group; nil if it has none.
+    /// Creates the key of the group that a subscription belongs to. Returns nil if the subscription is not in a group.
     init?(groupOf id: ConsumerSubscription.ID) {
         guard let name = id.group else { return nil }
         self = .group(id.filter, name: Array(name.utf8))
@@ -30,8 +31,9 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Decides which of a consumer's records is the newest. Each time a connection opens the consumer, `term`
-    /// increases. So if an earlier connection writes a record late, that record has no effect.
+    /// Decides which of a consumer's records is the newest. The counter `term` is compared first, and increases each
+    /// time a connection opens the consumer. So a record from an older connection always loses, even if it is written
+    /// later.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -55,8 +57,8 @@ package struct ConsumerRecord: Sendable {
     /// The consumer counts towards the limits of this user.
     var account: String
     var version: Version
-    /// Tells this consumer apart from earlier consumers with the same name. It is the `term` of the consumer's first
-    /// record.
+    /// Tells this consumer apart from earlier consumers with the same name. The value is copied from `version.term`
+    /// when the consumer is created.
     let generation: UInt64
     var status: Status
     /// When `status` last changed.
@@ -64,8 +66,8 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     var will: StoredWill?
     var snapshot = ConsumerSnapshot()
-    /// The rights of the connection that last held the consumer. Missing for groups, and in records from older versions
-    /// of Roost.
+    /// The access rights of the last client that opened the consumer. Nil for a consumer group, and nil if an older
+    /// version of Roost wrote the record.
     ///
     /// This field is encoded last, so that older versions can ignore it.
     var rights: ConsumerRights?
@@ -139,8 +141,8 @@ package struct StoredWill: Sendable {
 extension ConsumerRecord {
     private static let formatVersion: UInt8 = 1
 
-    /// The JSON value that is stored in the table `$consumers`. Nodes read only its field `record`. The other fields
-    /// are for operators.
+    /// The consumer's row in the table `$consumers`, as JSON. Nodes read only the field `record`. The other fields are
+    /// there for operators to read.
     var row: [UInt8] {
         var bytes = ByteWriter(reservingCapacity: size + 128)
         encode(into: &bytes)

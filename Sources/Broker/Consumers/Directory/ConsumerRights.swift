@@ -27,10 +27,10 @@ package struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// True if the client has all the rights that the consumer's last connection had. Otherwise, both of these must
-    /// hold:
+    /// A client may do so if it has all the rights that the consumer's last connection had. A client with fewer rights
+    /// may do so only if both of these are true:
     /// - The consumer has at least one subscription.
-    /// - The client has permission for all of the consumer's subscriptions, and for the consumer's will message.
+    /// - The client has permission for all of the consumer's subscriptions, and for its last-will message.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Older versions of Roost did not store rights in the record.
         guard let rights = record.rights, !includes(rights) else { return true }
@@ -48,10 +48,10 @@ package struct ConsumerRights: Equatable, Sendable {
             && allows(.write, record.will.map { [TopicFilter($0.draft.topic)] } ?? [])
     }
 
-    /// Returns the key of the separate consumer that a client gets if it lacks the rights to open the consumer `key`.
-    /// Each set of rights results in a different key.
+    /// Returns the key of a substitute for the consumer `key`. A client gets the substitute if its rights are not
+    /// enough to open the original. Clients with different rights get different substitutes.
     ///
-    /// Returns nil if `key` belongs to a group, or already belongs to a separate consumer.
+    /// Returns nil if `key` belongs to a group, or already belongs to a substitute.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
         // This byte never occurs in UTF-8. So the name built below cannot equal a name that a client has chosen.
         let separator: UInt8 = 0xFF
@@ -89,7 +89,7 @@ extension TopicNarrowing {
         action == .read ? read : action == .write ? write : consume + write
     }
 
-    /// Whether the claim allows an action on all topics that match the filters.
+    /// Whether the token's `topics` claim allows `action` on every topic that matches a filter in `wanted`.
     fileprivate func allows(_ action: AccessAction, on wanted: [TopicFilter]) -> Bool {
         let claimed = filters(for: action)
         let tree = FilterTree(claimed)

@@ -1,11 +1,11 @@
 import Model
 
-/// The records of all stored consumers, as merged from the table `$consumers`.
+/// The records of all stored consumers. They are read from the table `$consumers`.
 ///
-/// Each node writes only its own rows, named `node/number`, and uses one row for each consumer. Two nodes therefore
-/// never write to the same row. A node clears its row once a peer has written a newer record for the same consumer. The
-/// cleared row is then reused for another consumer. This keeps the table from growing with every consumer name that was
-/// ever used.
+/// Each node has its own rows in that table, named `node/number`, so two nodes never write to the same row. A row holds
+/// the record of one consumer. When another node writes a newer record for that consumer, the old row is no longer
+/// needed. Its owner then clears it, and reuses it for another consumer. This keeps the table from growing with every
+/// consumer name that was ever used.
 struct ConsumerTable {
     /// An existing consumer can always save a record of at most this many bytes, even if the storage limit is reached.
     private static let smallRecord = 4_096
@@ -26,8 +26,8 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// The consumers that have changed since the last call of ``drainChangedKeys()``. The list also holds the groups of
-    /// these consumers, because a group may have gained or lost a subscriber.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. If such a consumer subscribes or
+    /// subscribed to a group, the group is listed too, because it may have gained or lost a subscriber.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {
@@ -83,8 +83,9 @@ struct ConsumerTable {
     /// The earliest time at which this node may delete its copy of a consumer's record; nil if it has no copy or still
     /// needs it.
     ///
-    /// When a consumer ends, its last record says so. The node keeps that record until all older records of the
-    /// consumer are gone. It always keeps the record for at least `grace`, because a peer may still send an older one.
+    /// When a consumer ends, a final record marks it as ended. The node keeps this final record until all older records
+    /// of the consumer are gone. Because a peer might still send an older record, the node also keeps the final record
+    /// for at least `grace`.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
@@ -98,8 +99,9 @@ struct ConsumerTable {
         return false
     }
 
-    /// Returns this node's row for a consumer. A crash can leave two such rows. In that case, returns the older row, so
-    /// that the caller overwrites or clears it before the newer one.
+    /// Returns the name of the row in which this node stores a consumer's record. After a crash, the node may have two
+    /// rows for one consumer. The method then returns the older row, so that the outdated record is overwritten or
+    /// cleared first.
     private func ownRow(of key: ConsumerKey) -> String? {
         records[key]?.filter { $0.key.hasPrefix(ownPrefix) }.min { $0.value.version < $1.value.version }?.key
     }
@@ -122,11 +124,11 @@ struct ConsumerTable {
 
     // MARK: Merging
 
-    /// Applies the newest value of a row. Either another node wrote the value, or this node wrote it before its last
-    /// restart.
+    /// Applies the newest value of a row in `$consumers`. The value comes from another node, or from this node before
+    /// its last restart.
     mutating func merge(row: String, value: [UInt8]) {
-        // A peer can send back a version that this node wrote before a crash and then lost. That old version must not
-        // replace what this node has written since the restart.
+        // If this node has written the row since its restart, keep that value and write it again. The incoming value
+        // may be an old one that this node lost in a crash and that a peer is now sending back.
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {

@@ -5,8 +5,9 @@ struct ConsumerTableLoader {
     private let settings: ShardSettings
     private var cursor = Cursor()
     private var after: UInt64 = 0
-    /// The rank of the newest version seen so far for each row. Live writes keep arriving while the log is read, so
-    /// versions can arrive out of order.
+    /// For each row, the ``RowRank`` of the newest version seen so far. Comparing ranks tells which of two versions is
+    /// newer. Versions can arrive out of order, because new writes keep arriving while the loader reads old ones from
+    /// the log.
     private var ranks: [String: RowRank] = [:]
     private(set) var isFinished = false
 

@@ -43,8 +43,8 @@ package struct ReviewQueue {
     /// are alive.
     mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
 
-    /// Whether this node may now clean up a consumer that was left behind when a node stopped or restarted. If it may
-    /// not, schedules another review of the consumer.
+    /// Whether this node may now clean up a consumer that was left behind when a node stopped or restarted. If it is
+    /// too early, this method arranges for the consumer to be checked again later.
     mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
         let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
         if delay > .zero { schedule(key, after: delay, &turn) }

@@ -1,7 +1,9 @@
 import Model
 
-/// A per-user rate limit on the large consumer records that this node writes. Without it, tiny requests could make
-/// every node store large records again and again.
+/// Limits how fast each user can make this node write large consumer records.
+///
+/// A tiny request can change a consumer, and then every node stores the consumer's whole record again. Without a limit,
+/// a client could repeat such requests to overload the disks.
 ///
 /// Each user has a token bucket of bytes. A write is charged even if the bucket is empty. The user is then in *debt*,
 /// and the caller slows the user down.
@@ -11,11 +13,11 @@ package struct WriteBudget {
     private static let bytesPerSecond = 4 << 20
     /// How long an empty token bucket takes to refill completely.
     private static let burst: Duration = .seconds(4)
-    /// A bucket that has refilled completely is no longer needed. Such buckets are removed only when the total number
-    /// of buckets is at least this large.
+    /// The minimum number of token buckets for a cleanup. A cleanup removes the buckets that have refilled completely.
     private static let cleanupMinimum = 64
 
-    /// When each user's bucket will be full again.
+    /// When each user's token bucket will be full again. The bucket holds the number of bytes that the user may still
+    /// write without delay.
     private var fullAt: [String: MonotonicTime] = [:]
     private var cleanupCount = cleanupMinimum
 

@@ -56,7 +56,7 @@ struct ConsumerGroups {
         if joining[group]?.total == 0 { joining[group] = nil }
     }
 
-    /// Applies an announcement from any node. Returns the key of the affected group.
+    /// Updates a consumer group after a member on any node has joined, left or changed. Returns the key of that group.
     mutating func apply(_ event: PresenceEvent, _ turn: inout Turn) -> ConsumerKey? {
         let name = event.key.connection
         guard event.what != .left, let member = SharingMember(event) else {
@@ -85,13 +85,15 @@ struct ConsumerGroup {
     /// Balances messages across the members. Members on this node get no preference over those on other nodes.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The topics whose messages are waiting because the members are busy. Members with the same permissions share one
-    /// list, which holds the waiting topics that they may consume. The key is the hash of those permissions
-    /// (``SharingMember/rights``). A topic can be in several lists.
+    /// The topics that have messages waiting for a free group member. There is one list for each set of member
+    /// permissions, and its key is their hash (``SharingMember/rights``). A list holds topics that those permissions
+    /// allow a member to consume, so a topic can be in several lists.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The waiting topics that are also retried on a timer. A topic can be in at most ``awaitedRights`` of the lists in
-    /// ``waiting``, so it may be missing from the list for some member. Without the timer, the group might not notice
-    /// that this member has room for the topic's messages.
+    /// The waiting topics that the group retries on a timer.
+    ///
+    /// Normally, a topic is retried when a member has room again and finds the topic in its list in ``waiting``. But a
+    /// topic is added to at most ``awaitedRights`` lists, so some members may not find it. Topics that reach this limit
+    /// need the timer.
     private var polled = ArrivalList<TopicName>()
     /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
@@ -153,8 +155,8 @@ struct ConsumerGroup {
         for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }
     }
 
-    /// Forgets the dispatcher. After `delay`, this loop opens the dispatcher again if it is still responsible for the
-    /// group.
+    /// Forgets the group's dispatcher. If this event loop is still responsible for the group after `delay`, the loop
+    /// opens the dispatcher again.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
         (dispatcher, isStarted, waiting, polled) = (nil, false, [:], ArrivalList())
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
@@ -201,8 +203,8 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// The maximum number of entries for one topic in ``waiting``. Members that have the same permissions share one
-    /// entry.
+    /// A topic can be in at most this many of the lists in ``waiting``. There is one list for each set of permissions
+    /// that members have.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
@@ -212,7 +214,7 @@ struct ConsumerGroup {
         members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
-    /// Puts a topic on hold. The hold ends when an allowed member has room for a message.
+    /// Makes a topic wait until a member has room for one of its messages. Only members that pass `isAllowed` count.
     ///
     /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {
@@ -234,8 +236,9 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Finds waiting topics for which a member now has room. Removes them from `waiting` and returns them. One call
-    /// takes at most one topic from each list in `waiting`.
+    /// Removes and returns the waiting topics that can continue, because a member now has room for their messages.
+    /// Members with the same permissions share one list of waiting topics. One call takes at most one topic from each
+    /// list.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

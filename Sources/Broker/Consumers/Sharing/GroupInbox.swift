@@ -1,13 +1,14 @@
 import DequeModule
 import Model
 
-/// An event loop's queue for the internal messages that the dispatcher of a consumer group exchanges with the group's
-/// members.
+/// An event loop's queue for the internal traffic of consumer groups, such as deliveries from a group's dispatcher to a
+/// member.
 ///
-/// Processing one of these messages can add another to the queue, so the loop pauses regularly. Without pauses, the
-/// loop would not check its sockets until all groups had delivered their backlogs.
+/// Handling one entry can add another. So the loop regularly takes a break from this queue to check its sockets.
+/// Otherwise, the sockets would have to wait until all groups had delivered their backlogs.
 ///
-/// If the inbox is full, no published data is lost. The dispatcher keeps each delivery until a member has completed it.
+/// A full queue does not lose published messages, because the dispatcher keeps each delivery until a member has
+/// completed it.
 package struct GroupInbox {
     /// What the inbox has done with a message.
     package enum Outcome {
@@ -20,10 +21,11 @@ package struct GroupInbox {
         case dropped
     }
 
-    /// The maximum number of messages in the inbox. Once the inbox is half full, it declines deliveries to members. The
-    /// remaining space is reserved for the members' answers.
+    /// The maximum number of items in the inbox. An item is a delivery to a member, or a member's answer to a delivery.
+    /// Once the inbox is half full, it declines further deliveries, to leave room for answers.
     private let countLimit: Int
-    /// When the payloads in the inbox reach this many bytes, the inbox accepts no more messages for members.
+    /// The limit on the total size of the payloads in the inbox, in bytes. At this limit, the inbox declines further
+    /// deliveries.
     private let byteLimit: Int
     /// The maximum number of messages that the event loop takes from this inbox before it turns to other work.
     private let portion: Int

@@ -1,7 +1,8 @@
-/// Tracks, per user, the memory that consumer groups use on one event loop.
+/// Tracks how much memory the consumer groups of each user take up on one event loop.
 ///
-/// Each group is charged to one of its users. When that user reaches a limit, the charge moves to another user in the
-/// group. This way, one user's limit does not slow down the whole group.
+/// Several users can have members in the same group, but only one of them is charged for the group's memory. When that
+/// user reaches a memory limit, another of these users is charged instead. This way, one user's limit does not slow
+/// down the whole group.
 struct GroupMemory {
     /// Amounts of memory, in bytes.
     struct Usage: AdditiveArithmetic {
@@ -64,17 +65,18 @@ struct GroupMemory {
 
     func hasRoomForPositions(_ user: String, limit: Usage) -> Bool { users[user]?.positions ?? 0 < limit.positions }
 
-    /// Whether the user who is charged for this dispatcher has exceeded the memory limit for messages. If so, the
-    /// dispatcher must unload the messages that it holds.
+    /// Whether the dispatcher `id` must unload its messages from memory. Each dispatcher's memory is charged to a user.
+    /// The result is true if that user is over the memory limit for messages.
     func exceedsMessages(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let user = dispatchers[id]?.user else { return false }
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close because the read positions of its user's dispatchers take too much memory.
+    /// Whether a dispatcher must close to save memory. Dispatchers use memory to remember their read positions, and
+    /// each user has a limit on that memory.
     ///
-    /// This dispatcher's own positions are left out of the total. Otherwise, closing the dispatcher could bring the
-    /// total below the limit, and the dispatcher would reopen at once.
+    /// Only the user's other dispatchers are counted. If this dispatcher were counted too, closing it could bring the
+    /// user below the limit, and it would reopen at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

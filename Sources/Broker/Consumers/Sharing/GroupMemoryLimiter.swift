@@ -2,8 +2,8 @@ import Model
 
 /// Limits the memory that one user's consumer groups use on this event loop.
 ///
-/// There is one limit for messages and one for cursors. No messages are lost when a limit is reached, because they stay
-/// in the log.
+/// One limit applies to the messages that the groups hold in memory. Another applies to the groups' read positions.
+/// Reaching a limit loses no messages, because the messages are still in the log.
 final class GroupMemoryLimiter {
     private let context: ShardContext
     private let consumers: Consumers
@@ -20,8 +20,8 @@ final class GroupMemoryLimiter {
         )
     }
 
-    /// The users to whom a group's memory can be charged. Empty if an admin is in the group, because such a group has
-    /// no limit.
+    /// The users in a group. The group's memory counts towards the limit of one of them. Returns no users if an admin
+    /// is in the group, because then the group's memory is unlimited.
     private func limitedUsers(of key: ConsumerKey) -> [String] {
         guard let group = consumers.groups[key], !group.hasMember(where: context.access.isAdmin) else { return [] }
         return group.counts.userNames
@@ -53,8 +53,8 @@ final class GroupMemoryLimiter {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Whether a group that was closed to save memory must stay closed. Each user has a memory limit for cursors. The
-    /// group stays closed until one of the users in the group has room for more cursors.
+    /// Whether a group that was closed to save memory must stay closed. It stays closed while all of its users are at
+    /// their memory limit for cursors.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
         let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)

@@ -2,8 +2,8 @@ import Model
 
 /// The consumer groups that each user has joined, on any node.
 ///
-/// Every group that matches a topic stores a position in that topic and handles each of its messages. To bound this
-/// work, only a limited number of one user's groups may match the same topic.
+/// A group reads every topic that matches its filter. It stores a position in the topic, and handles each message. To
+/// bound this work, there is a limit on how many groups of one user may read the same topic.
 struct GroupsOfUsers {
     private var members: [String: (user: String, group: ConsumerKey)] = [:]
     private var users: [String: [ConsumerKey: (pattern: Pattern, memberCount: Int)]] = [:]
@@ -33,8 +33,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Considers the topics that match `self`, and estimates the largest number of `patterns` that match any one of
-        /// them. The estimate may be too high, but is never too low.
+        /// Estimates the largest number of `patterns` that can match a single topic. Only topics that match `self`
+        /// count. The estimate may be too high, but is never too low.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -52,8 +52,9 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // Also check the user's existing wildcard groups. With the new group, one of them may overlap too many groups.
-        // Its members could then not rejoin after reconnecting.
+        // Only `limit` groups of one user may match the same topic. Check this for the new group, and also for each
+        // existing wildcard group that overlaps it. If an existing group exceeded the limit, its members could not
+        // rejoin after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

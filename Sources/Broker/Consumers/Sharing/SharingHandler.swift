@@ -99,11 +99,12 @@ final class SharingHandler {
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
             let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
-            // The message may belong to a newer topic with the same name, which this loop does not know yet. Refuse
-            // such a message, because `consumeRefusal` has checked the permissions of the old topic.
+            // Refuse the message if its topic was deleted and created again, and this loop knows only the old topic. In
+            // that case, `consumeRefusal` has checked the wrong permissions.
             context.topics[topic].definition.generation >= message.generation,
-            // Limit the number of messages assigned to this member. The group assigns an unacknowledged message again
-            // after each timeout, so copies would pile up in a member that has stopped acknowledging.
+            // Limit the number of messages assigned to this member. If a member stops acknowledging, its messages time
+            // out and are assigned again. Without a limit, the member could collect more and more copies of the same
+            // messages.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
         // Groups must not deliver table rows, but an older node may still assign a row to this member. Tell that node

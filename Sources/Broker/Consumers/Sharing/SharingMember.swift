@@ -10,13 +10,14 @@ struct SharingMember {
     /// The member's permissions. The dispatcher checks them, because the group's filter can match topics that this
     /// member may not consume.
     let principal: Principal
-    /// When the member joined. The presence entry carries this time.
+    /// When the member joined the group. This time is copied from the member's presence entry.
     var since = WallTime(milliseconds: 0)
     /// A hash of ``principal``, computed when the member is decoded. Members with the same hash are allowed to consume
     /// the same topics.
     var rights = 0
 
-    /// The member, encoded as the state of its presence entry.
+    /// The member's properties as bytes. Other nodes receive these bytes in the `state` field of the member's presence
+    /// entry.
     var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.consumerKey(group)
@@ -32,7 +33,7 @@ struct SharingMember {
 }
 
 extension SharingMember {
-    /// Decodes an announcement; nil if the event does not describe a group member.
+    /// Decodes a group member from a presence event; nil if the event does not describe one.
     init?(_ event: PresenceEvent) {
         var reader = ByteReader(event.entry.state)
         func names() throws -> [String] { try reader.listIndices().map { _ in try reader.string() } }

@@ -5,13 +5,17 @@
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
-    /// What each user may have even if the group has reached its total limit. A user who is below both of these numbers
-    /// can always get another delivery.
+    /// The share that each user is guaranteed, even if the group has reached its total limit. A user can always get
+    /// another delivery while having fewer than `count` deliveries and fewer than `bytes` bytes unacknowledged.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
-    /// Whether the group's filter has a wildcard. The users of such a group may work on unrelated topics, so one user
-    /// must not use up the group's limit. Each user may take at most half of the deliveries that the others have left
-    /// free, and at most half of the group's bytes.
+    /// Whether the group's filter has a wildcard.
+    ///
+    /// The users of a wildcard group may work on unrelated topics, so one user must not fill the group's whole window.
+    /// Two extra limits therefore apply to each user's unacknowledged deliveries:
+    ///
+    /// - Count: half of the room that the other users have left in the window.
+    /// - Size: half of the window's byte limit.
     private let isWildcard: Bool
     private var users: [String: Share] = [:]
     private(set) var count = 0

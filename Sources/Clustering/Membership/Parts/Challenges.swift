@@ -3,10 +3,11 @@ import Model
 /// The node id conflicts that this node is resolving, at most one per id. In a conflict, two processes claim the same
 /// id.
 ///
-/// A new process (the newcomer) may send packets with the node id of an earlier process (the incumbent). Either the
-/// node has restarted, or someone has started a second node from a copy of its data directory. To find out which, this
-/// node pings the incumbent, unless it is already known to be gone. If the incumbent answers, the newcomer is refused
-/// and must exit. Otherwise the incumbent is declared dead, and the newcomer is accepted.
+/// Suppose a new process (the newcomer) sends packets with the id of an earlier process (the incumbent). Either a peer
+/// has restarted, or someone has started a second process from a copy of the peer's data directory. To find out which,
+/// this node pings the incumbent. If the incumbent answers, the newcomer is refused and must exit. Otherwise the
+/// incumbent is declared dead, and the newcomer is accepted. No ping is needed if the incumbent is already known to be
+/// gone.
 package struct Challenges: Sendable {
     /// One conflict: a new process has claimed a node id, and this node is checking whether the current owner of the id
     /// still answers.
@@ -21,7 +22,7 @@ package struct Challenges: Sendable {
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When to send the next ping to `incumbent`. After the last ping, this is the deadline for the answer.
+        /// When to ping the current owner of the id again. If no pings are left, this is the deadline for its answer.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
@@ -58,8 +59,8 @@ package struct Challenges: Sendable {
                 pingsLeft: settings.challengePings, nextAt: now))
     }
 
-    /// Returns the steps that are now due in all conflicts. Drops a conflict if the current owner of the node id is no
-    /// longer considered alive.
+    /// Advances each conflict in which two processes claim the same node id. Returns the steps that are now due. Drops
+    /// a conflict if the process that had the id first is no longer considered alive.
     package mutating func advance(to now: MonotonicTime, members: MemberList) -> [Step] {
         var steps: [Step] = []
         for index in challenges.indices.reversed() where challenges[index].nextAt <= now {
@@ -80,8 +81,9 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Ends a node id conflict because the current owner of the id has answered the ping. Returns the conflict, or nil
-    /// if the answer matches none.
+    /// Handles the answer to a ping that was sent because two processes claim the same node id. The process that had
+    /// the id first has answered, so the conflict ends. Returns that conflict, or nil if the answer belongs to no
+    /// conflict.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

@@ -2,11 +2,11 @@ import Model
 
 /// What this node knows about the members of the cluster, and which changes it must still send to the others.
 package struct ClusterView: Sendable {
-    /// The result of merging a reported member record into this view.
+    /// What happened when the view merged a report about a member.
     package enum Change: Equatable {
         /// The report contains nothing newer than the known record.
         case outdated
-        /// The member is ignored, because the list is full.
+        /// The reported member is unknown, and the view has no room for another member. The report is ignored.
         case listFull
         /// The record was stored. `previous` is the record that it replaced; nil if the member was unknown.
         case stored(previous: Member?)

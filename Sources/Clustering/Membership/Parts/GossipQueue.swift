@@ -1,10 +1,11 @@
 import Glibc
 import Model
 
-/// The members whose changed records must still be sent, and how many times each record has been sent.
+/// The members whose records have changed and must still be sent to other nodes. The queue also counts how many times
+/// each record has been sent.
 ///
-/// The queue holds each member's id at most once, so it is never longer than the member list. It holds no records: the
-/// caller looks up the current record when it builds a packet.
+/// The queue stores only member ids, and each id at most once. To build a packet, the caller looks up each member's
+/// current record.
 package struct GossipQueue: Sendable {
     private struct Entry: Sendable {
         let node: NodeID
@@ -33,7 +34,8 @@ package struct GossipQueue: Sendable {
         }
     }
 
-    /// Counts a transmission of a member's record. Removes the member after `limit` transmissions.
+    /// Notes that a member's record was sent once more. After `limit` transmissions, removes the member from this
+    /// queue.
     package mutating func recordTransmission(of node: NodeID, limit: Int) {
         guard let index = entries.firstIndex(where: { $0.node == node }) else { return }
         entries[index].transmissions += 1

@@ -104,8 +104,8 @@ package struct Prober: Sendable {
         return nil
     }
 
-    /// Marks the current probe as answered if the acknowledgement matches it. The acknowledgement may come from the
-    /// probed member, or from a member that pinged it for this node.
+    /// Marks the current probe as answered if the acknowledgement belongs to that probe. The acknowledgement can come
+    /// directly from the probe's target, or from a member that this node asked to ping the target.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) {
         guard let probe = current, probe.number == number, !probe.isAcknowledged else { return }
         guard (node == probe.target && run == probe.run) || probe.relays.contains(node) else { return }
@@ -139,7 +139,7 @@ package struct Prober: Sendable {
 /// The higher the score, the longer the node waits for other members to answer its probes. A healthy node has a score
 /// of 0. At a score of 1 it waits twice as long, at 2 three times as long, and so on.
 package struct LocalHealth: Sendable {
-    /// The score ranges from 0 (healthy) to `maximum`.
+    /// How slow this node seems to be, from 0 (healthy) to `maximum`.
     package private(set) var score = 0
     private let maximum: Int
 

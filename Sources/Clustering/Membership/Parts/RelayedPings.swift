@@ -44,13 +44,16 @@ package struct RelayedPings: Sendable {
                 nackAt: now + settings.probeTimeout, endsAt: now + settings.probeInterval))
     }
 
-    /// Removes and returns the ping that a member has answered; nil if there is none.
+    /// Call this when `node` answers the ping with this number. Removes and returns that ping; nil if no such ping is
+    /// waiting for an answer.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID) -> Ping? {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have just reached `nackAt` without an answer. The caller must report each failure to the
-    /// member that asked for the ping. Also discards the pings that have reached `endsAt`.
+    /// Returns the pings that are overdue: their time `nackAt` has passed without an answer. Each ping is returned only
+    /// once. The caller must tell the member that asked for the ping.
+    ///
+    /// Also discards the pings that this node no longer waits for (see `endsAt`).
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

@@ -25,7 +25,8 @@ package struct AnnouncementProgress {
 
     /// Tracks the delivery of this node's presence set (the clients that are present in topics) to the peer.
     private struct Presence {
-        /// The newest version that was queued for the peer, even if it has not been sent yet; 0 for none.
+        /// The newest version of this node's presence set that was queued for the peer; 0 for none. This version may
+        /// not have been sent yet.
         var told: UInt64 = 0
         /// The version of this node's presence list that the peer will have once all frames in flight arrive.
         var sent: UInt64 = 0
@@ -57,7 +58,8 @@ package struct AnnouncementProgress {
         owesVector = true
     }
 
-    /// Queues the subscriber counts if their version has changed.
+    /// Notes that the peer must be sent this node's subscriber counts. Does nothing if `version` is the same as in the
+    /// previous call.
     package mutating func announceSubscribers(_ version: UInt64) {
         guard subscribersVersion != version else { return }
         subscribersVersion = version
@@ -80,11 +82,11 @@ package struct AnnouncementProgress {
     }
 
     /// Checks whether the peer has lost its copy of this node's subscription filters or presence list. If so, sends the
-    /// whole list again. A peer loses its copy when it considers this node dead, for example.
+    /// whole list again. For example, a peer drops both copies when it declares this node dead.
     ///
     /// - Parameters:
-    ///   - interest: the version of the peer's copy of the filters; 0 if it has none.
-    ///   - theirs: the version of the peer's copy of the presence list; 0 if it has none.
+    ///   - interest: the version of the filters that the peer has; 0 if it has none.
+    ///   - theirs: the version of the presence list that the peer has; 0 if it has none.
     ///   - interval: the minimum time between two resends.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
@@ -120,8 +122,8 @@ package struct AnnouncementProgress {
         return announcements.items(after: presence.told, in: version)
     }
 
-    /// Removes and returns the announcements that are queued for the peer: synced log positions, subscriber counts and
-    /// subscription filters.
+    /// Returns the updates that this node still has to send to the peer, and clears them. They say how far this node
+    /// has synced its logs, how many subscribers it has, and which topics it subscribes to.
     ///
     /// - Parameter vector: how far this node has synced each replicated log to disk.
     package mutating func drainItems(
@@ -167,9 +169,10 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The version of the sender's presence list once this item is applied; nil if the item is not about presence.
+    /// The version of the sender's presence list that the receiver has after applying this item; nil if the item is not
+    /// about presence.
     ///
-    /// If a complete list is split over several items, only the last item returns a version.
+    /// If a complete list is split over several items, this is nil for all but the last item.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

@@ -3,10 +3,10 @@ import Model
 /// Detects that this node and a peer hold different records. The two nodes compare hashes (digests) that they send in
 /// their heartbeats.
 ///
-/// Normally, each process pushes its own records to its peers. But a process may crash after sending a record to node A
-/// and before sending it to node B. To detect this, each node looks at the processes that no longer push to it. It
-/// counts the synced records of each such process, and hashes the counts. If the hashes of A and B differ, one node may
-/// need to pull records from the other.
+/// Normally, a node pushes its own records to all its peers. But it may crash after sending a record to node A and
+/// before sending it to node B. So A and B each count the records on their disks that came from node processes that
+/// have stopped pushing. Each hashes its counts. If the two hashes differ, one node may need to pull records from the
+/// other.
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?

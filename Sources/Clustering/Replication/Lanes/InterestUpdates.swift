@@ -2,17 +2,18 @@ import Model
 
 /// The changes to a peer's subscription filters that this node has received but not applied yet.
 ///
-/// When the peer subscribes to a topic, this node must send the topic's latest offset to the peer. If the filter has a
-/// wildcard, this node must scan all memory topics to find those that match. The scan runs in small steps, so that it
-/// does not block other work. Changes that arrive meanwhile are merged, and wait for the next scan.
+/// When the peer adds a filter, this node must tell the peer the latest offset of each matching memory topic. If the
+/// filter has a wildcard, this node finds the matching topics by scanning all memory topics. The scan runs in small
+/// steps, so that it does not block other work. Changes that arrive during a scan are merged, and wait for the next
+/// scan.
 ///
-/// A change takes effect only after the scan. To the peer, this wait looks like an ordinary network delay.
+/// A change takes effect only when its scan is complete. To the peer, the wait looks like an ordinary network delay.
 package struct InterestUpdates {
     private var scan: Scan?
     /// All filter changes that arrived since the last scan started, merged into one change. If the peer adds a filter
     /// and then removes it, the two changes cancel out and use no memory.
     private var waiting: Change?
-    /// How many more topics the scan may check before it must pause for other work.
+    /// How many more topics may be compared with the peer's new filters before this work must pause.
     private var allowance = 0
     private var nextSlice = MonotonicTime.zero
 
@@ -26,10 +27,10 @@ package struct InterestUpdates {
 
     private struct Scan {
         let change: Change
-        /// The filters that the change adds. The scan compares each topic with them. Nil if none of them has a
-        /// wildcard, because the topics are then known without a scan.
+        /// The filters that the peer is adding. The scan compares each topic with them. Nil if they are all exact topic
+        /// names, because no scan is needed to find those topics.
         let filters: FilterTree<Void>?
-        /// The number of the last topic that was checked.
+        /// How far the scan has got: the number of the topic that it most recently compared with the filters.
         var position: UInt64 = 0
         /// The topics that this node will start to forward.
         var found: [TopicName] = []
@@ -52,12 +53,13 @@ package struct InterestUpdates {
     /// When ``advance(_:topics:settings:at:)`` must be called next.
     package var nextDeadline: MonotonicTime { scan == nil && waiting == nil ? .distantFuture : nextSlice }
 
-    /// Queues a change that takes the peer's subscription filters from version `base` to `version`.
+    /// Queues a change to the peer's subscription filters. The filters have version `base` before the change, and
+    /// `version` after it.
     ///
-    /// If `base` is 0, `added` replaces all filters. Otherwise the change is ignored unless `base` is the latest
-    /// version received.
+    /// If `base` is 0, `added` replaces all filters. Any other `base` must be the newest version that the peer has
+    /// sent, or the change is ignored.
     ///
-    /// - Parameter applied: the version that is currently in effect.
+    /// - Parameter applied: the version in effect now, without the queued changes.
     package mutating func append(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], applied: UInt64
     ) {
@@ -72,8 +74,8 @@ package struct InterestUpdates {
         waiting = change
     }
 
-    /// Runs the next step of the search for topics that match the peer's new filters. After the last step, this method
-    /// updates `interest` with the changed filters.
+    /// Does one step of the work for a queued change to the peer's filters. Each step compares some topics with the new
+    /// filters. When all topics are done, the change is applied to `interest`.
     ///
     /// - Returns: the topics that this node now starts to forward; nil if no change was applied.
     package mutating func advance(
@@ -96,9 +98,9 @@ package struct InterestUpdates {
             }
             allowance -= 1
             current.position = topic.number
-            // The peer will be told the latest offset of each topic in `found`. Leave out topics that the peer already
-            // subscribes to. Messages of those topics may still be on their way. If the offset arrived first, the peer
-            // would think that the messages were lost.
+            // `found` collects the topics whose latest offsets will be sent to the peer. Skip topics that the peer
+            // already subscribes to, because their messages may still be in transit. If an offset overtook those
+            // messages, the peer would think that they were lost.
             if filters.hasMatch(for: topic.name), !interest.wants(topic.name) { current.found.append(topic.name) }
         }
         let change = current.change

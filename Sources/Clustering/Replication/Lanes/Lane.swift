@@ -1,9 +1,9 @@
 import Model
 
-/// The connection between this process and one process of a peer: a stream of frames in each direction.
+/// The replication connection between this node and a peer. It carries a stream of frames in each direction.
 ///
-/// The lane continues to exist while the peer is silent, even if the peer is declared dead in that time. A restarted
-/// peer gets a new lane.
+/// A lane belongs to one process of the peer: if the peer restarts, it gets a new lane. If the peer only stops
+/// responding, the lane is kept, even after the peer is declared dead.
 struct Lane {
     let peer: NodeID
     let boot: Boot
@@ -21,7 +21,7 @@ struct Lane {
     var interest = PeerInterest()
     private var interestUpdates = InterestUpdates()
     var digests = DigestComparison()
-    /// How far the peer has got in each replicated log, according to its latest report.
+    /// Which records the peer has, according to its latest report: the position of its newest record in each journal.
     var known = VersionVector()
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
@@ -134,8 +134,8 @@ struct Lane {
         interestUpdates.append(base: base, version: version, added: added, removed: removed, applied: applied)
     }
 
-    /// Applies the queued changes to the peer's subscriptions, and sends the peer a confirmation. For each memory topic
-    /// that the peer has just subscribed to, the confirmation gives the offset of the last message published here.
+    /// Applies the subscription changes that the peer has sent, and confirms them to the peer. If the peer has
+    /// subscribed to a memory topic, the confirmation includes the offset of this node's latest message in that topic.
     mutating func advanceInterest(
         topics: PublishedTopics, ledger: any ReplicaLedger, settings: ReplicationSettings, at now: MonotonicTime
     ) {
@@ -173,11 +173,9 @@ struct Lane {
 
     /// Whether the queue of outgoing control messages has room.
     ///
-    /// While the queue is full:
-    ///
-    /// - This node requests no records from the peer.
-    /// - This node cannot confirm changes to the peer's subscription filters. If a change arrives, this node drops its
-    ///   copy of the filters, and the peer resends all of them later.
+    /// While the queue is full, this node requests no records from the peer. It also cannot send a confirmation when
+    /// the peer changes its subscription filters. So on such a change, this node forgets all of the peer's filters, and
+    /// the peer sends them again later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -233,7 +231,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Removes the messages that the peer has not acknowledged, oldest first, so that they can be returned to their
-    /// senders. A message stays queued if its ``ReturnPolicy`` does not allow returning it.
+    /// Removes and returns the messages that must go back to their senders, oldest first. These are the messages that
+    /// the peer has not acknowledged. A message stays queued if its ``ReturnPolicy`` forbids sending it back.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -19,10 +19,10 @@ package struct LaneWatch {
 
     package init() {}
 
-    /// Notes whether the lane (the connection) to a living peer works.
+    /// Records whether the connection (lane) to a living peer works.
     ///
-    /// - Returns: `down` once per outage, when the outage has lasted for `limit`. After that, `up` when the lane works
-    ///   again. Otherwise nil.
+    /// - Returns: the change to report, or nil if there is none. The result is `down` when an outage has lasted for
+    ///   `limit`, and `up` when that outage ends. Each is returned only once per outage.
     package mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
         guard !isUp else { return outages.removeValue(forKey: peer)?.isReported == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)

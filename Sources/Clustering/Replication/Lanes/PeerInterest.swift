@@ -2,7 +2,8 @@ import Model
 
 /// The memory topics that the clients of a peer subscribe to.
 package struct PeerInterest {
-    /// The version of this copy of the peer's subscribed filters; 0 if this node has no copy.
+    /// The version of the peer's list of subscribed filters, as last applied on this node; 0 if this node has no list
+    /// from the peer.
     package private(set) var version: UInt64 = 0
     private var wanted = FilterTree<Void>()
     private var verdicts: [TopicName: Bool] = [:]

@@ -12,8 +12,8 @@ package struct PeerReads {
     private var pulls = Deque<Pull>()
     private var fetch: Fetch?
     private var repair: Repair?
-    /// Whether a log read is still running for a repair request that the peer has since replaced. The result of that
-    /// read will be ignored.
+    /// Whether the log is still reading records for an outdated repair request. The peer has sent a newer request, so
+    /// the result will be ignored.
     private var hasStaleRepairRead = false
 
     /// A peer's request for records that this process did not write. They come from another node, or from an earlier
@@ -65,7 +65,8 @@ package struct PeerReads {
 
     // MARK: Reads
 
-    /// The next read of a ring buffer; nil if a read is running or nothing was requested.
+    /// Returns the next ring buffer read needed to serve the peer's request for messages. Returns nil if there is no
+    /// request, or if a read for it is already running.
     package mutating func nextFetch(byteLimit: Int) -> RingRead? {
         guard let fetch, !fetch.isReading else { return nil }
         self.fetch!.isReading = true
@@ -112,8 +113,8 @@ package struct PeerReads {
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next
         pulls[0].isReading = false
-        // Finish the answer at the end of the log, or at the first damaged record. The peer can request the damaged
-        // records from another node.
+        // The answer is complete when the read reaches the end of the log or a damaged record. The peer can get the
+        // damaged records from another node.
         guard chunk.isAtEnd || chunk.isHeldUp else { return items }
         pulls.removeFirst()
         return items + [.pulled(origin)]
@@ -123,8 +124,8 @@ package struct PeerReads {
     /// returns the items to send. Returns nil if this node is not reading the log for such a request.
     package mutating func makeRepairItems(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
-            // This chunk was read for an old request, and the peer has sent a new request since then. Ignore the chunk:
-            // continuing from its end would skip records that the new request needs.
+            // The peer sent a new request while this chunk was being read for the old one. Ignore the chunk. If the new
+            // request continued from the end of this chunk, it would skip records that it needs.
             hasStaleRepairRead = false
             return []
         }

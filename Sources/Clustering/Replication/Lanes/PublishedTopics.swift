@@ -1,7 +1,7 @@
 import Model
 
-/// The memory topics that this process has published to, ordered by their first message. Peers may need to be told the
-/// latest offset of these topics.
+/// The memory topics that this process has published to, in the order in which it first published to them. This node
+/// uses the list to tell peers the latest offsets of these topics.
 ///
 /// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
 /// maximum number of topics.
@@ -15,14 +15,14 @@ package struct PublishedTopics {
 
     package init() {}
 
-    /// Adds the record's topic to the list if this is the first message that this process publishes to it.
+    /// Lists a memory topic when this process first publishes to it. Does nothing for any other record.
     package mutating func published(_ record: Record) {
         guard record.position == 0, let message = record.message, message.offset == 1 else { return }
         insert(message.topic)
     }
 
-    /// Removes a topic from the list if it is no longer a memory topic. Adds a topic that has changed from disk to
-    /// memory, because such a topic may already have messages.
+    /// Updates the list of published memory topics after a topic has changed. If the topic is no longer a memory topic,
+    /// it is removed. If it has changed from disk to memory, it is added, because it may already have messages.
     package mutating func apply(_ transition: TopicTransition) {
         if transition.after?.durability != .memory {
             remove(transition.name)

@@ -3,7 +3,7 @@ import Model
 /// The receiving side of a connection to a peer: which frames have arrived from the peer, and which of them are synced
 /// on this node.
 package struct ReceiveWindow {
-    /// The last frame that was received in order.
+    /// The sequence number of the newest frame that has arrived in order.
     package private(set) var received: UInt64 = 0
     /// The last frame whose records are all synced on this node.
     package private(set) var durable: UInt64 = 0
@@ -24,8 +24,8 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// This node refuses a record if earlier records are missing. For each slot (a hash bucket of topics), this is
-        /// the position of the last record in the frame that was refused. The dictionary is usually empty.
+        /// The position of the frame's last refused record, for each slot (a hash bucket of topics). This node refuses
+        /// a record that arrives while earlier records are missing. The dictionary is usually empty.
         ///
         /// The frame is not durable until the peer has resent the refused records and this node has synced them.
         let early: [Slot: UInt64]
@@ -61,17 +61,18 @@ package struct ReceiveWindow {
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: describes the frame's records that were refused because earlier records are missing. For each slot (a
-    ///     hash bucket of topics), it gives the position of the last refused record.
+    ///   - early: for each slot (a hash bucket of topics), the position of the frame's last record that arrived too
+    ///     early. This node refuses a record that arrives before the records that precede it.
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
     }
 
-    /// Marks frames as durable after this node has synced its log up to the local sequence number `sequence`.
+    /// Marks received frames as durable if their records are now on disk. Call it after this node has synced its log.
     ///
-    /// - Parameter position: takes a slot (a hash bucket of topics). It returns the position up to which this node has
-    ///   synced the peer's records in that slot.
+    /// - Parameters:
+    ///   - sequence: the local sequence number of the last synced record.
+    ///   - position: returns the position of the peer's last record that this node has synced in a given ``Slot``.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

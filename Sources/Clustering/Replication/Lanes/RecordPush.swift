@@ -10,17 +10,17 @@ package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
         case unstarted
-        /// Records come from memory. `index` is the position of the next record to send. The first record that this
-        /// process wrote has position 0.
+        /// This node sends records from memory. `index` identifies the next record to send. It counts the records that
+        /// this process has written, starting at 0.
         case tail(index: Int)
-        /// Records come from the log, starting at this local sequence number. `isReading` is true while a read is
-        /// running.
+        /// This node sends records from the log, starting at the local sequence number `from`. `isReading` is true
+        /// while the node is reading the log.
         case log(from: UInt64, isReading: Bool)
     }
 
     private var source = Source.unstarted
-    /// For each slot (a hash bucket of topics), the position after which records must still be sent. The records up to
-    /// that position have reached the peer or are on their way.
+    /// For each slot (a hash bucket of topics), the position of the last record that has reached the peer or is on its
+    /// way. Later records must still be sent.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
@@ -31,8 +31,8 @@ package struct RecordPush {
     /// The number of log reads whose results must be ignored. They were still running when this node restarted sending
     /// to the peer.
     private var staleReads = 0
-    /// Whether a log read for this peer has skipped records because they are no longer retained. The flag is cleared
-    /// when a read reaches the end of the log.
+    /// Whether this node skipped records while it read the log for this peer. A record is skipped if the log no longer
+    /// retains it. The flag is reset to false when reading reaches the end of the log.
     private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
@@ -103,8 +103,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // A batch can span several frames. Mark it as sent only now that its last item is in a frame. Otherwise, the
-        // peer's acknowledgement of the first frame would count for the whole batch.
+        // The batch's last item is now in a frame, so mark the batch as sent. A batch can span several frames. If it
+        // were marked earlier, the peer's acknowledgement of the first frame would count for the whole batch.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -120,8 +120,8 @@ package struct RecordPush {
             hasSkippedRecords = true
             return false
         }
-        // The peer may delay its disk sync only if no publisher is waiting for that sync. We cannot check items that
-        // are already in the frame, so allow the delay only if the frame is still empty.
+        // The peer may delay syncing this frame to disk only if no publisher is waiting for any record in it. The loop
+        // below checks only the records that it adds. So if the frame already has items, forbid the delay.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -148,11 +148,11 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the latest offset of each topic that the peer subscribes to. The peer uses these offsets to detect lost
+    /// Returns the latest offsets of the topics that the peer subscribes to. The peer uses these offsets to detect lost
     /// messages.
     ///
-    /// Normally, the result has only the offsets that changed since the last call. If messages may have been skipped,
-    /// it has all offsets.
+    /// Normally, the result has only the offsets that changed since the last call. It has all offsets if this node may
+    /// have skipped messages while sending to the peer.
     package mutating func drainHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -171,20 +171,22 @@ package struct RecordPush {
     /// Returns the next part of the log to read. Returns nil if a read is already running, or if the records to send
     /// are still in memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Wait until all outdated reads have finished. Their results must be dropped, but a result does not say which
-        // read it belongs to. If a new read finished first, its result would be dropped by mistake.
+        // Do not start a new read while outdated reads are running. A result does not say which read it belongs to, so
+        // `isStale()` simply drops the next `staleReads` results. If a new read finished first, its result would be
+        // dropped by mistake.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
     }
 
-    /// Queues the result of a log read for sending. Ignores the result and returns false if sending to this peer has
-    /// started over since the read began.
+    /// Queues the result of a log read for sending to the peer.
     ///
     /// - Parameters:
     ///   - snapshot: returns a snapshot of the registry (the cluster metadata). The snapshot is sent first if some
     ///     metadata records are no longer in the log.
     ///   - pause: how long to wait before damaged records are read again.
+    /// - Returns: false if the result is outdated and was ignored. That happens if this node started to send its
+    ///   records afresh during the read.
     package mutating func prepare(
         _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
     ) -> Bool {
@@ -192,13 +194,13 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // The read may have skipped an old record because a newer record replaced it. The old record counts as
-        // replicated only once the peer has the newer one, which can be anywhere later in the log. So after a skip, do
-        // not advance `preparedThrough` until a read reaches the end of the log.
+        // A read skips a record that a newer record has replaced. The skipped record does not count as replicated until
+        // the peer has the replacement, which can be anywhere later in the log. So after a skip, leave
+        // `preparedThrough` unchanged until a read reaches the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // Keep reading from the log until its end, even if the next records are also in memory (`tail`). The peer must
-        // learn which records have been deleted, and only the log shows that.
+        // Switch to the records in memory (`tail`) only after reading the log to its end. Switching earlier would hide
+        // deletions from the peer, because only the log shows which records have been deleted.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {
@@ -225,10 +227,11 @@ package struct RecordPush {
 }
 
 extension JournalChunk {
-    /// Returns the items of this chunk that the peer does not have yet.
+    /// Returns the items of this chunk that still have to be sent to the peer.
     ///
-    /// - Parameter positions: for each slot (hash bucket of topics), the last position that the peer has or that was
-    ///   sent to it. The positions are advanced past the returned items.
+    /// - Parameter positions: one position for each slot (hash bucket of topics). Records up to that position need not
+    ///   be sent, because the peer has them or they are on their way. This method advances the positions to include the
+    ///   returned items.
     func items(beyond positions: inout [UInt64]) -> [LaneItem] {
         var lacking: [LaneItem] = []
         for item in items {

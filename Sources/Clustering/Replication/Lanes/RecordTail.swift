@@ -10,11 +10,11 @@ package struct RecordTail {
     /// How many old records have been removed so far. This is also the index of the oldest record that is still in
     /// memory.
     package private(set) var base = 0
-    /// From this local sequence number onward, all records that this node wrote are still in memory.
+    /// A record that this node wrote is still in memory if its local sequence number is at least this value.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each hash bucket of topics, the position of the last record that was removed from memory. Records up to this
+    /// For each hash bucket of topics, the highest record position that is no longer in memory. Records up to this
     /// position must be read from the log.
     package private(set) var positionsBefore: [UInt64]
 

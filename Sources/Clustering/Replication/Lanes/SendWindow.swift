@@ -8,9 +8,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// The frames that were sent, but that the peer has not synced to disk yet. `sequence` is the frame number.
-    /// `ownThrough` is a local sequence number: this frame and the earlier ones carry all of this node's own records up
-    /// to that number.
+    /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. Once the peer has
+    /// synced that frame, it has all records that this node wrote up to the local sequence number `ownThrough`.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -60,9 +59,11 @@ package struct SendWindow {
         return (frame.sequence, frame.body)
     }
 
-    /// Processes the peer's acknowledgements. Ignores numbers that cannot be valid.
+    /// Handles an acknowledgement from the peer. `received` is the number of the last frame that the peer has received,
+    /// and `durable` is the last one that it has synced to disk. An acknowledgement with impossible numbers is ignored.
     ///
-    /// - Returns: which version of this node's presence set the peer now has; nil if no new frame was acknowledged.
+    /// - Returns: the version of this node's presence data that the peer now has; nil if the peer has received no new
+    ///   frame.
     package mutating func acknowledge(received: UInt64, durable: UInt64, at now: MonotonicTime) -> UInt64? {
         guard received < nextSequence, durable <= received else { return nil }
         var presence: UInt64?
@@ -93,8 +94,8 @@ package struct SendWindow {
     /// How long this node has waited for the peer to acknowledge another frame; zero if no frames are in flight.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
-    /// Whether at least `frames` frames are in flight, and this node has waited `time` or longer for an
-    /// acknowledgement.
+    /// Whether the peer seems to be stuck: at least `frames` frames are in flight, and the peer has acknowledged
+    /// nothing new for at least `time`.
     package func isStalled(frames: Int, for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.count >= frames && silence(at: now) >= time
     }
@@ -104,8 +105,10 @@ package struct SendWindow {
         unreceived.isEmpty && now - lastReceipt >= time
     }
 
-    /// Returns the unacknowledged frames for resending, once `interval` has passed since the last acknowledgement or
-    /// resend. If `isProbe` is true, returns only the oldest frame.
+    /// Returns the unacknowledged frames that must be sent again. The result is empty until `interval` has passed since
+    /// the last acknowledgement or resend.
+    ///
+    /// - Parameter isProbe: true to return only the oldest frame. Use it to test whether a silent peer is reachable.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
@@ -114,8 +117,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Takes the envelopes (messages between event loops) out of the unacknowledged frames, so that the caller can
-    /// return them to their senders. An envelope stays in its frame if its ``ReturnPolicy`` forbids this.
+    /// Takes envelopes (messages between event loops) out of the unacknowledged frames, so that the caller can return
+    /// them to their senders. Takes only the envelopes whose ``ReturnPolicy`` allows a return.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -125,20 +128,20 @@ package struct SendWindow {
         return returned
     }
 
-    /// Resets ``ownDurable``. Call this method when sending restarts.
+    /// Resets ``ownDurable``. Call it when this node starts over with sending its records to the peer.
     ///
-    /// The peer may still acknowledge a frame that was sent before the restart. Such an acknowledgement does not
-    /// advance ``ownDurable``, because the peer may lack earlier records.
+    /// The peer may still acknowledge frames that were sent before this call. Those acknowledgements do not advance
+    /// ``ownDurable``, because the peer may lack earlier records.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Advances ``ownDurable`` to the local sequence number `sequence`, but only if the peer has synced every frame
-    /// sent so far.
+    /// Treats the records up to the local sequence number `sequence` as synced by the peer, and advances
+    /// ``ownDurable``. Does nothing if the peer has yet to sync a frame that was sent.
     ///
-    /// This node skips records that the peer does not need, so the peer never acknowledges them. This method moves
-    /// ``ownDurable`` past those records.
+    /// This node does not send records that the peer does not need. The peer never acknowledges such records, so
+    /// ``ownDurable`` would otherwise stay behind them.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -150,8 +153,7 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence set that the peer will have after receiving this frame.
     let presence: UInt64
-    /// The peer messages in this frame that can be returned to their senders if the peer becomes unreachable. They are
-    /// in the same order as in the frame.
+    /// The messages in this frame that go back to their senders if the peer becomes unreachable, in frame order.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
@@ -161,8 +163,10 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the `returnable` messages from the body, so that they are left out if the frame is resent. The peer may
-    /// still get these messages from an earlier copy of the frame. It then ignores the resent copy.
+    /// Removes the messages listed in `returnable` from the frame's body, so that a resent frame does not contain them.
+    ///
+    /// The original frame may still reach the peer, with these messages in it. If it arrives first, the peer ignores
+    /// the resent frame.
     ///
     /// - Returns: the number of bytes removed.
     mutating func removeEnvelopes() -> Int {

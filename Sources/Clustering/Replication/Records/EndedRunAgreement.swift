@@ -1,17 +1,17 @@
 import Model
 
-/// Determines which exited processes are final, meaning that no node will receive any more of their records.
+/// Decides when an exited process is *final*. A process is final once no node will receive any more of its records.
 ///
-/// Each process writes its own sequences of records, and no other process adds to them. So once all members have the
-/// same records of an exited process, no more can arrive.
+/// Each process writes its own sequences of records, and no other process adds to them. So an exited process is final
+/// when all cluster members hold the same records from it.
 ///
-/// The purpose is to keep client cursors short. A cursor normally has one entry for each process. Once a process is
-/// final, one entry is enough for that process and all earlier processes of the same node.
+/// This keeps client cursors short. A cursor normally needs one entry for each process. But a final process can share
+/// one entry with all earlier processes of the same node.
 package struct EndedRunAgreement {
     /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
-    /// The last comparison with the peers. `digest` is a hash that summarizes which records this node had. `isComplete`
-    /// says whether all members reported the same hash.
+    /// The result of the most recent comparison of this node's records with those of its peers. `digest` is a hash of
+    /// the records that this node had. `isComplete` says whether all members reported the same hash.
     private var compared: (digest: UInt64, isComplete: Bool)?
     /// When the first comparison was made.
     private var began: MonotonicTime?
@@ -19,11 +19,11 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer can help decide if all records of an exited process have arrived.
+        /// Whether the peer can help decide if all records of an exited process have arrived. This requires that the
+        /// peer has identified its own current process, and runs a recent version of Roost.
         ///
-        /// The peer must have identified its current process. It must also run a recent version of Roost, because nodes
-        /// shorten their clients' cursors once all records have arrived. An older version would misread the short
-        /// cursors and deliver duplicates.
+        /// The version matters because nodes shorten their clients' cursors after this decision. An older version would
+        /// misread a shortened cursor and deliver duplicates.
         package let canAgree: Bool
         /// Set if this node and the peer have the same digest (a hash of the stored records). `since` is the time when
         /// the two digests became equal.
@@ -45,9 +45,9 @@ package struct EndedRunAgreement {
     ///   - members: all other members of the cluster.
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet.
     ///   - interval: how long a peer must have reported `digest` before it counts as agreeing.
-    /// - Returns: true if all reachable peers report `digest` and the result is new. The caller must then call
-    ///   ``update(_:through:)``. The result is new if `digest` has changed, or if the answer to "do all members agree?"
-    ///   has changed.
+    /// - Returns: true if all reachable peers report `digest`. The caller must then call ``update(_:through:)``. After
+    ///   returning true once, the method returns false until something changes: either `digest`, or whether all members
+    ///   agree.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime

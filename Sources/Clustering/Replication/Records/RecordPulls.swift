@@ -31,8 +31,8 @@ package struct RecordPulls {
     }
 
     /// Called when the peer `holder` has finished answering a request for records. If the answer had new records,
-    /// closes the request. Otherwise the request stays open for the duration `pause`. This node does not ask another
-    /// peer for these records while the request is open.
+    /// closes the request. Otherwise keeps the request open for a while (`pause`), so that this node waits before it
+    /// asks for these records again.
     ///
     /// - Returns: whether the request was closed.
     package mutating func finished(
@@ -47,10 +47,11 @@ package struct RecordPulls {
         return false
     }
 
-    /// Ends all pulls that were sent to the peer `holder`, so that this node can ask other peers for those records.
+    /// Gives up on all requests for records that were sent to the peer `holder`. This node can then ask other peers for
+    /// the records.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
-    /// Ends each pull from which no record has arrived within `timeout`.
+    /// Gives up on each request for records that has brought no record for `timeout` or longer.
     package mutating func expire(after timeout: Duration, at now: MonotonicTime) {
         pulls = pulls.filter { now - $0.value.lastRecord < timeout }
     }

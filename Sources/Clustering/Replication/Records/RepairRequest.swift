@@ -7,8 +7,8 @@ struct RepairRequest {
     private(set) var pieces: [Piece]
     /// When the request was added.
     let since: MonotonicTime
-    /// Whether the missing records have been reported as temporarily unavailable, because every node that may have them
-    /// is unreachable.
+    /// Whether the missing records have been reported as temporarily unavailable. That happens when none of the nodes
+    /// that may have them can be reached.
     var isUnavailable = false
 
     /// A range of missing records. `refused` lists the nodes that were asked for these records but do not have them.
@@ -47,7 +47,8 @@ struct RepairRequest {
         for index in pieces.indices { pieces[index].refused.removeAll { $0 == node } }
     }
 
-    /// Whether any node in `nodes` may have records that are still missing.
+    /// Whether it is still worth asking one of `nodes` for the missing records. False if all these nodes have answered
+    /// that they do not have them.
     func isOpen(for nodes: some Sequence<NodeID>) -> Bool {
         pieces.contains { piece in nodes.contains { !piece.refused.contains($0) } }
     }

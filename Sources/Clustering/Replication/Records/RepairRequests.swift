@@ -69,13 +69,15 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Removes the completed requests for lost records. A request is complete when every node that may have the records
-    /// has answered. If only unreachable nodes have not answered, the request stays open. After `timeout`, its records
-    /// are reported as unavailable.
+    /// Removes the repair requests that are complete, which means that every node that may have the lost records has
+    /// answered.
+    ///
+    /// A request that waits only for unreachable nodes is not removed. But once it is older than `timeout`, this method
+    /// reports its records as unavailable.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
-    ///   - reachable: those of `holders` that can answer now.
+    ///   - reachable: the nodes in `holders` that can answer now.
     package mutating func removeCompleted(
         holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
     ) -> [(run: AbsentRange, outcome: RepairOutcome)] {

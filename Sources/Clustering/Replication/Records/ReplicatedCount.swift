@@ -8,7 +8,7 @@ package struct ReplicatedCount {
     private let minimumMembers: Int
     /// The number of cluster members according to the replicated metadata, at least 1.
     private var members: Int
-    /// Nodes that an operator removed. Their copies do not count.
+    /// The nodes that an operator removed. They do not count towards the majority, even if they have synced a record.
     package private(set) var removed: Set<NodeID> = []
     /// All of this node's records up to this local sequence number are replicated.
     package private(set) var through: UInt64 = 0

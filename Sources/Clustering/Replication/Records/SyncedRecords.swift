@@ -11,8 +11,8 @@ package struct SyncedRecords {
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Ranges of records that no longer exist and must be skipped. A range is skipped only after the local log is
-    /// synced up to the `sequence` that is stored with the range.
+    /// Ranges of records that no longer exist, and so will never arrive. `vector` advances past such a range once the
+    /// local log is synced up to the range's `sequence`.
     private var absent: [(sequence: UInt64, run: AbsentRange)] = []
     /// When the disk last made progress. Used to detect a stalled disk. Also reset when records arrive at an idle disk,
     /// so that idle time does not count as a stall.
@@ -47,7 +47,7 @@ package struct SyncedRecords {
         return true
     }
 
-    /// Reports that everything up to a local sequence number is synced.
+    /// Call this when the log has synced all records up to a local sequence number.
     package mutating func synced(through sequence: UInt64, at now: MonotonicTime) {
         if sequence > through { lastSync = now }
         through = max(through, sequence)

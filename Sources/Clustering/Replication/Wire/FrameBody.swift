@@ -20,8 +20,8 @@ package struct FrameBody {
         itemLimit = Self.itemLimit(frameLimit: frameLimit)
     }
 
-    /// The maximum size of an item, in bytes. This is `frameLimit`, minus room for the frame's header and for earlier
-    /// items in the same frame.
+    /// Returns the maximum size of an item, in bytes. It is less than `frameLimit`, because a frame also holds a header
+    /// and may hold other items.
     package static func itemLimit(frameLimit: Int) -> Int {
         frameLimit - LaneFrame.maximumHeaderBytes - LaneFrame.targetBytes
     }

@@ -13,21 +13,22 @@ package struct LaneFrame: Sendable {
     package static let targetBytes = 64 * 1_024
     /// The maximum size of everything before the items, in bytes: the version and four varints.
     static let maximumHeaderBytes = 41
-    /// A reserved value of ``credit`` that means "send nothing for now, but my disk works". A credit of 0 would make
-    /// the other node assume that the disk has failed. Older versions of Roost read this value as one byte, and so send
-    /// one frame at a time.
+    /// A reserved value of ``credit`` that means "send nothing for now, but my disk works". A credit of 0 cannot be
+    /// used for this, because it means that the disk has failed.
+    ///
+    /// Older versions of Roost treat this value as an ordinary credit of one byte. They then send one frame at a time.
     package static let pauseCredit: UInt64 = 1
 
     /// The version of the wire format in which the frame is encoded.
     package var version: UInt8
     /// The number of the frame in its session: 1, 2, 3 and so on. A frame with number 0 is not resent if it is lost.
     package var sequence: UInt64
-    /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
+    /// Tells the other node which of its frames have arrived: all frames up to and including this number.
     package var received: UInt64
-    /// Acknowledges storage: the number of the other node's last frame whose records are now all on disk.
+    /// Acknowledges storage: the records in the other node's frames are on disk, up to and including the frame with
+    /// this number.
     package var durable: UInt64
-    /// Flow control: how many more bytes the other node may send. The count starts after the frame whose number is in
-    /// ``received``.
+    /// Flow control: how many bytes the other node may send after its frame number ``received``.
     package var credit: UInt64
     package var items: [LaneItem]
 

@@ -3,26 +3,27 @@ import Model
 // Splits long lists into several items, because the size of a frame is limited. Each part is a valid item by itself, so
 // peers with any supported version understand it.
 extension LaneItem {
-    /// The approximate size of a part in bytes, for lists that the peer reassembles from their parts.
+    /// The approximate size of each part of a long list, in bytes. Applies only to lists that the peer can put together
+    /// again.
     static let partBytes = 32_768
-    /// The approximate size of a part in bytes, for two kinds of list: synced positions and subscriber counts.
+    /// The approximate size in bytes at which a list of synced positions or of subscriber counts is split into parts.
     ///
-    /// The size is large, so that these lists are rarely split. Splitting them can lose data: a receiver keeps only the
-    /// last part of a list of positions. Older builds also keep only the last part of a list of counts.
+    /// The size is large because splitting these lists can lose data. A receiver keeps only the last part of a list of
+    /// positions. Older builds also keep only the last part of a list of counts.
     static let wholeBytes = 1_024 * 1_024
 
-    /// The items that update the peer's copy of this node's interest (its subscribed filters) from version `base` to
-    /// `version`. If `base` is 0, the items replace the whole copy.
+    /// Builds the items that tell a peer which topic filters this node subscribes to. The items contain the changes
+    /// from version `base` to `version`. If `base` is 0, they contain the complete list of filters.
     ///
-    /// A long list of changes is split into parts, and only the last part contains the new version. So the peer
-    /// confirms the version only after all parts have arrived.
+    /// A long list is split into several items, and only the last one contains the new version. So the peer confirms
+    /// the version only after all items have arrived.
     static func interest(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // Only the last part gets the new version. Otherwise, the peer would confirm that version after the first part,
-        // and the update would look complete too early.
+        // Every part except the last carries `partial` instead of the new version. Otherwise, the peer would confirm
+        // the new version before it had all parts.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(
@@ -41,11 +42,11 @@ extension LaneItem {
         }
     }
 
-    /// The items that start a session. They tell the peer which records this node has synced to disk, so the peer knows
-    /// what it can request.
+    /// Returns the items that start a session. They carry `vector`, which says which records this node has synced to
+    /// disk. The peer then knows which records it can request.
     ///
-    /// A long list is split into parts. The list begins with the entries for records that the peer wrote, because the
-    /// peer needs these entries before it can resume sending.
+    /// A large vector is split across several items. The entries for the peer's own records come first, because the
+    /// peer needs them before it can resume sending.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }
@@ -58,9 +59,8 @@ extension LaneItem {
 
     /// Encodes the number of subscribers of each topic.
     ///
-    /// A long list is split into parts. Each part after the first repeats the last topic of the previous part, with a
-    /// count of 0. This tells the receiver that the part continues the list. Older versions of Roost do not join the
-    /// parts, and keep only the last one.
+    /// A long list is split into parts. To mark a part as a continuation, the sender repeats the last topic of the
+    /// previous part, with a count of 0. Older versions of Roost do not know this marker, and keep only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let parts = parts(counts, of: wholeBytes) { sizeOfCount(for: $0.key) }
         return parts.enumerated().map { number, part in

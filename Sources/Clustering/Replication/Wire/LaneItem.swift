@@ -10,8 +10,8 @@ package enum LaneItem: Sendable {
     case record(Record)
     /// Tells the receiver that the records in this range no longer exist.
     case absent(AbsentRange)
-    /// The last positions that the sender has synced. Nodes normally exchange only a hash (digest) of their positions.
-    /// They send the full list when their hashes differ.
+    /// Tells the receiver which records the sender has synced to disk. Nodes normally exchange only a hash (digest) of
+    /// this information. They send it in full when their hashes differ.
     case vector(VersionVector)
     /// Asks for the records that one process wrote. Each record belongs to a bucket, which is chosen by a hash of the
     /// record's topic. For each bucket, `after` holds the position of the last record that the asking node already has.
@@ -20,27 +20,27 @@ package enum LaneItem: Sendable {
     case pulled(Origin)
     /// A heartbeat. When node A sends it to node B, it describes what A has:
     ///
-    /// - `digest` covers the records that were written by exited or unreachable processes. It is a hash of the
-    ///   positions up to which A has these records on disk.
+    /// - `digest` is a hash. It summarizes which records A has on disk from processes that have exited or are
+    ///   unreachable.
     /// - `interest` is the version of A's copy of B's subscription filters.
     /// - `presence` is the version of A's copy of B's presence list.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// Tells the receiver how the sender's subscription filters changed from version `base` to `version`. If `base` is
     /// 0, `added` is the complete list.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms that the sender has applied an update of the receiver's subscription filters. The new filters may match
-    /// more memory topics. `highWatermarks` holds the latest offset of each of these topics.
+    /// Confirms that the sender has applied a change to the receiver's subscription filters. `highWatermarks` holds the
+    /// latest offset of each memory topic that the sender starts to forward because of this change.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out.
     ///
-    /// A long list is split into several items. To show that an item continues the previous one, the sender adds an
-    /// extra entry with a count of 0.
+    /// A long list is split into several items. Each item after the first repeats the last topic of the previous item,
+    /// with a count of 0. This tells the receiver that the list continues.
     case subscribers([TopicName: UInt64])
     /// The last offsets in the sender's memory topics. Each message up to these offsets has either been sent, or can be
     /// requested from the sender's ring buffers.
     case highWatermarks([HighWatermark])
-    /// Asks the receiver for the messages after this offset. The receiver takes them from the ring buffer in which it
-    /// keeps the memory topic's recent messages.
+    /// Asks the receiver for a memory topic's messages after this offset. The receiver reads them from its ring buffer
+    /// of recent messages.
     case fetch(MemoryPartition, after: UInt64)
     /// Offsets that the sender's ring buffer no longer has.
     case lost(MemoryPartition, ClosedRange<UInt64>)
@@ -59,8 +59,8 @@ package enum LaneItem: Sendable {
     case repaired(AbsentRange)
     /// The time on the sender's clock.
     case clock(WallTime)
-    /// Tells the receiver that no publisher is waiting for the records in this frame, so their sync can be delayed and
-    /// combined with a later sync. Always the last item of its frame.
+    /// Tells the receiver that it need not sync this frame's records to disk at once, because no publisher is waiting
+    /// for them. Always the last item of its frame.
     case deferSync
 }
 
@@ -92,7 +92,7 @@ extension LaneItem {
 }
 
 extension Record {
-    /// The lowest version of the wire format that supports the record.
+    /// The lowest version of the wire format in which this record can be sent.
     var needs: UInt8 {
         switch body {
         case .departure: WireVersions.departures
@@ -106,8 +106,9 @@ extension Record {
 
     /// Converts the record for a peer that uses the given version of the wire format.
     ///
-    /// Older versions have no owner field in a topic change, so the owner is dropped. Holding the record back until the
-    /// peer is upgraded would be worse: the peer would miss all later permission changes.
+    /// In older versions, a topic change has no owner field, so this method drops the owner. The alternative is to
+    /// delay the record until the peer is upgraded. But until then, the peer would also miss all later permission
+    /// changes.
     func readable(in version: UInt8) -> Record {
         guard version < WireVersions.ownersInChanges,
             case .topic(.changed(let name, let generation, let revision, let settings, _?)) = body

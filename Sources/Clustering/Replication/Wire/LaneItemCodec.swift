@@ -188,7 +188,9 @@ extension ByteWriter {
         }
     }
 
-    /// - Parameter hasVersions: whether an entry includes the generation and the version of its topic.
+    /// Encodes a presence change.
+    ///
+    /// - Parameter hasVersions: whether to write the topic's generation and version too.
     fileprivate mutating func change(_ change: PresenceChange, hasVersions: Bool) {
         let key = change.key
         switch change {

@@ -47,16 +47,16 @@ package final class CentrifugoConversation: Dialect {
 
     package var tracksSubscriptions: Bool { true }
 
-    /// Accepts frames of up to 64 KiB (Centrifugo's limit) even before authentication, because centrifuge-js puts all
-    /// subscriptions into its first frame.
+    /// Lets a client send frames of up to 64 KiB (Centrifugo's limit) before it is authenticated. centrifuge-js needs
+    /// this, because its first frame holds all subscriptions as well as the login.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
     /// Always starts the session as unauthenticated, even if the upgrade request had valid credentials. This keeps the
     /// limits for unauthenticated clients in force until the client sends `connect`.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // Refuse a forbidden `Origin` header right away. If authentication is turned off, `connect` checks no token, so
-        // it would let this client in.
+        // Refuse a client with a forbidden `Origin` header now. Waiting for the `connect` command would not be safe: if
+        // authentication is turned off, that command accepts every client.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -105,8 +105,8 @@ package final class CentrifugoConversation: Dialect {
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
-            // Run the server API's `unsubscribe` at once instead of queueing it. A client can stall the queue by not
-            // reading, and could then keep its subscription.
+            // An `unsubscribe` from the server API skips the client's command queue. Otherwise a client could stay
+            // subscribed by stalling that queue, which it can do by not reading its socket.
             case (_, .inChannel(let name, .serverUnsubscribe)):
                 let channel = try CentrifugoChannel(name, identity.settings)
                 try run(.serverUnsubscribe, in: channel, id: command.id)
@@ -129,7 +129,7 @@ package final class CentrifugoConversation: Dialect {
         outbox.charge(unlessRequestedFrom: first)
     }
 
-    /// Returns false while a subscription to the topic is being set up.
+    /// Whether the client's subscription to the topic is live. Also true if there is no such subscription.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
     /// Once the subscription to `topic` is set up, runs the commands that were waiting for it.
@@ -272,15 +272,15 @@ package final class CentrifugoConversation: Dialect {
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
             resume(after: topic)
         case (.unsubscribe, .refused(let refusal)):
-            // The broker refused to end the subscription, so close the connection. Otherwise the broker would keep
-            // delivering, even after the subscription's token has expired.
+            // The broker refused to unsubscribe the client. Closing the connection is the only other way to stop the
+            // messages. They would otherwise continue even after the subscription's token has expired.
             outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query, let channel), _):
-            // Check the permission again, because the client may have lost it since sending the query. The query may be
-            // old, because this reply is delayed while the client is not reading from its socket.
+            // Check the permission again, because the client may have lost it since sending the query. A long time can
+            // have passed: this reply is held back for as long as the client does not read its socket.
             do throws(CentrifugoError) {
                 try require(query.operation, in: channel)
                 outbox.reply(try query.result(of: reply), to: id)
@@ -292,8 +292,8 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // There is no topic for this RPC method. If the node has a Centrifugo configuration, answer `notAvailable`
-            // (108), as Centrifugo does when RPC is not set up.
+            // There is no topic for this RPC method. Centrifugo answers `notAvailable` (108) when RPC is not set up. Do
+            // the same if this node is configured with Centrifugo's namespaces. Otherwise, answer `methodNotFound`.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)
@@ -325,8 +325,10 @@ package final class CentrifugoConversation: Dialect {
     }
 
     /// Whether a publication may be pushed to the client. Returns false if the publication has `skip_history` and is
-    /// older than the client's subscription. Such old publications can get here during a recovery, because the node
-    /// pushes those that do not fit into the reply.
+    /// older than the client's subscription.
+    ///
+    /// The node pushes old publications when a client asks for what it has missed, and they do not all fit into the
+    /// reply.
     private func mayPush(_ item: Sequenced) -> Bool {
         guard let message = item.record.message, message.header(CentrifugoPublication.skipHeader) != nil else {
             return true

@@ -4,7 +4,7 @@ import Model
 /// Holds a connection's identity, and checks the tokens that the client sends.
 struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
-    /// Whether the request's `Origin` is allowed. A client from any other origin cannot connect without a token.
+    /// Whether the `Origin` header of the request names an allowed origin. If not, the client needs a token to connect.
     private var isOriginAllowed: Bool
     /// The identity of the client. Before `connect`, it comes from the upgrade request, and is nil if that request was
     /// not authenticated.
@@ -70,7 +70,8 @@ struct CentrifugoIdentity {
         return .assume(principal)
     }
 
-    /// Checks a subscription token. Returns nil if there is none.
+    /// Checks a subscription token, and returns what it grants. Returns nil if `text` is empty or authentication is
+    /// turned off.
     func grant(
         token text: String, for channel: CentrifugoChannel, at now: WallTime
     ) throws(CentrifugoError) -> CentrifugoGrant? {

@@ -14,12 +14,13 @@ struct CentrifugoOutbox {
 
     enum Purpose {
         case connect
-        /// The next step in setting up a subscription.
+        /// The request is one of the steps that set up a subscription to this topic.
         case subscription(TopicName)
         /// Ends a subscription. If the client asked for this, `id` identifies its `unsubscribe` command. Otherwise `id`
         /// is 0.
         case unsubscribe(id: UInt64)
-        /// When the broker confirms the request, the client gets this prepared reply to its command `id`.
+        /// The reply to the client's command `id` is already prepared, and is stored here. It is sent once the broker
+        /// confirms the request.
         case confirm(id: UInt64, CentrifugoField)
         case query(id: UInt64, CentrifugoQuery, CentrifugoChannel)
         case rpc(id: UInt64)
@@ -42,9 +43,8 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Makes sure that a client's command counts towards the rate limit. The broker enforces this limit, but some
-    /// commands never reach the broker. For such a command, this method sends the broker a ping, which is counted
-    /// instead.
+    /// Makes sure that a client's command counts towards the rate limit. The broker counts only the requests that it
+    /// receives. So if the command sent no request to the broker, this method sends a ping in its place.
     ///
     /// - Parameter first: the index in `steps` of the command's first step.
     mutating func charge(unlessRequestedFrom first: Int) {
@@ -56,8 +56,8 @@ struct CentrifugoOutbox {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }
 
-    /// Ignores the broker's reply to an unfinished subscription to `topic`. Otherwise, a new subscription to that topic
-    /// could mistake the reply for its own.
+    /// Stops waiting for the broker to confirm a subscription to `topic`. If the broker still replies, the reply is
+    /// ignored, so that it cannot be mistaken for the reply to a later subscription.
     mutating func cancelSetup(of topic: TopicName) {
         for (number, purpose) in pending {
             if case .subscription(let other) = purpose, other == topic { pending[number] = nil }

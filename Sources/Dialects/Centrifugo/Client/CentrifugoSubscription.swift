@@ -14,7 +14,8 @@ import Model
 struct CentrifugoSubscription {
     let channel: CentrifugoChannel
     let cause: Cause
-    /// The settings from the subscription's token or server API call; nil if the client subscribed without either.
+    /// The settings that the application's backend chose for this subscription, in a token or through the server API.
+    /// Nil if the backend supplied none.
     var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
     /// The state that is needed only during setup; nil once the subscription is live.
@@ -23,8 +24,11 @@ struct CentrifugoSubscription {
     /// Whether the client is told when it misses publications.
     private(set) var isPositioned: Bool
     private let receivesJoinLeave: Bool
-    /// The number of the channel's newest publication when the subscription began; nil if the channel has no history.
-    /// While the number is still unknown, it is `.max`, so that every publication counts as older.
+    /// The number of the newest publication that the channel had when the subscription began. Nil if the channel has no
+    /// history.
+    ///
+    /// The value is `.max` until the real number is known. Until then, every publication is treated as older than the
+    /// subscription.
     private var newestAtStart: UInt64? = .max
 
     /// The maximum number of join and leave notifications that are buffered until the result of `subscribe` is sent.
@@ -107,8 +111,8 @@ struct CentrifugoSubscription {
     /// Whether a publication reached this node after the subscription began.
     func isNew(_ item: Sequenced) -> Bool {
         guard let newestAtStart else { return true }
-        // Since the subscription began, this node has numbered every arriving message. So a message without a number
-        // must have arrived before that.
+        // This node has numbered every message that arrived after the subscription began. So a message without a number
+        // is older than the subscription.
         return item.number.map { $0 > newestAtStart } ?? false
     }
 
@@ -172,11 +176,12 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Give the last recovered message this node's newest offset, because nodes may order messages differently.
+        // Send the last recovered message with this node's newest offset instead of its own offset.
         //
-        // Example: this node has numbered three messages 8, 9 and 10. The client has already received 9 and 10 from
-        // another node, so it recovers only 8 here. If the client stored 8 as its offset, it would get 9 and 10 again
-        // after its next reconnect. So this node sends message 8 with the offset 10.
+        // This is needed because nodes may order messages differently. Suppose that this node has numbered three
+        // messages 8, 9 and 10. The client already has 9 and 10 from another node, so it recovers only 8. If the client
+        // stored 8 as its offset, it would get 9 and 10 again after its next reconnect. So this node sends message 8
+        // with the offset 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages

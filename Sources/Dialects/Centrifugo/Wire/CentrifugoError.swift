@@ -14,7 +14,8 @@ struct CentrifugoError: Error {
         case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
         case tooManyRequests = 111
         case unrecoverablePosition
-        /// An RPC failed in the client that handles it. Centrifugo leaves codes of 400 and above to applications.
+        /// The client that handles an RPC has reported an error. Centrifugo does not define this code; it lets
+        /// applications define their own codes from 400 upwards.
         case responderFailed = 500
         case shutdown = 3001
         case serverError = 3004

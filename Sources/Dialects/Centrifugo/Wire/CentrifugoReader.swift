@@ -119,7 +119,7 @@ struct CentrifugoReader {
         try values(name, number).map { value throws(Refusal) in try Self.message(value, name) }
     }
 
-    /// Reads a map whose values are messages.
+    /// Reads a map field. Each value in the map is a nested Protobuf message or JSON object, and gets its own reader.
     func map(_ name: String, _ number: UInt64 = 0) throws(Refusal) -> [(key: String, value: CentrifugoReader)] {
         guard members.isEmpty else { return try message(name)?.nestedMessages() ?? [] }
         return try messages(name, number).map { entry throws(Refusal) in

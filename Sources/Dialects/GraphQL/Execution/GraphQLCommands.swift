@@ -68,8 +68,8 @@ enum GraphQLCommands {
             topic: try arguments.topic("topic"), payload: arguments.json("message") ?? [],
             event: arguments.string("event") ?? "new-message", key: arguments.string("key"),
             messageID: arguments.string("messageId"))
-        // The payload can be a literal with variables inside it. So far, the depth of each part was checked on its own.
-        // Now check the depth of the whole payload.
+        // A GraphQL literal can contain variables. The literal and each variable have passed the depth limit
+        // separately, but the payload that combines them may still be nested too deeply.
         do throws(JSONError) { _ = try JSONView(parsing: publish.payload) } catch {
             if case .tooDeep(_, let limit) = error {
                 throw GraphQLError("\"message\" may be nested at most \(limit) levels deep")
@@ -129,7 +129,7 @@ enum GraphQLCommands {
         }
     }
 
-    /// The maximum number of entries in `fields`.
+    /// The maximum number of conditions in a filter's `fields` object.
     private static let conditionLimit = 64
     /// The largest value allowed for a retention limit: 2⁵³.
     private static let largestRetention: UInt64 = 1 << 53
@@ -143,8 +143,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // This reply serves two kinds of field. The query `topic` needs the whole description, whereas a field such
-            // as `subscribers` needs just one property of it.
+            // `field` decides how much of the description is returned. The field `topic` returns all of it. A field
+            // such as `subscribers` returns just one property.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("the topic description lacks a field")

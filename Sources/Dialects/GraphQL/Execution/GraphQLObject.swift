@@ -61,8 +61,8 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the broker's reply to a command. If `isOfObject` is true, the command is sent only once for
-    /// the whole object, and several fields use its reply.
+    /// The field's value comes from the broker's reply to this command. If `isOfObject` is true, several fields of the
+    /// object share the reply, so the command is sent only once.
     case ask(Command, isOfObject: Bool = false)
 }
 

@@ -104,8 +104,8 @@ struct GraphQLPlan: Sendable {
         key =
             Array("\(request.operationName ?? "")\0\(request.query)\0".utf8)
             + (request.variables.map { Array($0.bytes) } ?? [])
-        // A subscription stores its selections with fragments expanded, which can take much more memory than the
-        // document.
+        // Estimate the extra memory of a subscription. It keeps its selections with all fragments expanded, so it can
+        // be much larger than the document.
         let expandedTokens = operation.kind == .subscription ? 2 * Self.fieldCount(of: selections) : 0
         size = max(key.count, budget.usedBytes) + (document.tokenCount + expandedTokens) * Self.tokenBytes
     }

@@ -182,8 +182,9 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Count fragments as well as fields. Otherwise thousands of fields could each use a fragment that includes
-            // thousands of other fragments, without reaching the limit.
+            // Fragments count towards the complexity limit, just like fields. Otherwise, a request could cause a lot of
+            // work while staying under the limit: each of its fields could use a fragment that includes thousands of
+            // other fragments.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(

@@ -8,7 +8,7 @@ package struct GraphQLLimits: Sendable, Equatable {
     package var complexity = 20_000
     /// The maximum number of tokens in a document. Default: 10,000.
     package var tokens = 10_000
-    /// The maximum size of `data` in bytes. Default: 8 MiB.
+    /// The maximum size of the response's `data` field, in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
     /// The maximum number of fields and fragments visited during execution. It bounds the work that ``complexity`` does

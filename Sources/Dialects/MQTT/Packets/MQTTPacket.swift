@@ -36,7 +36,7 @@ package enum MQTTPacket: Equatable {
 
     /// PUBLISH in either direction (§3.3), or the will in a CONNECT.
     package struct Publish: Equatable {
-        /// Empty if a topic alias replaces the name.
+        /// The topic name. Empty if the packet identifies the topic by an alias instead.
         var topic: String
         var qos = MQTTQoS.atMostOnce
         var isRetained = false

@@ -19,7 +19,8 @@ struct PusherChannelChanges {
     /// The delayed departure events, oldest first. Cancelled events stay in this queue. They are skipped later, because
     /// they no longer match an entry in `held`.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The latest unreported subscription count of each large channel. All these counts are reported at `countsDue`.
+    /// The subscription counts that have not been reported yet, by channel. A count is delayed only if it exceeds
+    /// `Occupancy.immediateCountLimit`. All delayed counts are reported at `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 

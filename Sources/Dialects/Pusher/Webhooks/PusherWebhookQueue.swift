@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The batch is retried for a fixed period, counted from the time of its first entry. Events from public
-        // channels come last in `entries`, so that an old public event cannot shorten the retries of the other events.
+        // The retry period of a batch starts when `entries.first` was queued. Public-channel events come last in
+        // `entries`, so an old public event cannot shorten the period for the other events.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -3,9 +3,9 @@ import Model
 
 /// Decides which webhooks a node sends, so that the cluster sends each of them once.
 ///
-/// All nodes see the same clients join and leave channels. The node that has run longest is the *sender*. It sends the
-/// webhooks for these events, and tells the other nodes which events are done (delivered or dropped). The other nodes
-/// keep each event until it is done. If the sender stops, the next oldest node sends the remaining events.
+/// Every node sees an event when a client joins or leaves a channel. Only the node that has run longest, the *sender*,
+/// sends the webhooks for these events. When it has delivered or dropped a webhook, it tells the other nodes. Until
+/// then, they keep the event. If the sender stops, the next oldest node takes over and sends the remaining webhooks.
 ///
 /// The webhooks for client events and cache misses are sent by the client's own node.
 package struct PusherWebhooks {
@@ -17,7 +17,8 @@ package struct PusherWebhooks {
     /// The events that the sender (the oldest node) has not delivered or dropped yet. If the sender stops, this node
     /// may have to send them. The key is the event's fingerprint.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
-    /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
+    /// Webhook events that another node delivered or dropped before this node saw them. When this node sees such an
+    /// event, it ignores the event.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
     /// The clients that this node reported as gone only because it lost contact with their node.
     ///
@@ -28,8 +29,8 @@ package struct PusherWebhooks {
     package enum Effect {
         /// Send a request, and then call ``PusherWebhooks/completeRequest(_:isAccepted:at:into:)``.
         case post(PusherWebhookRequest)
-        /// The caller must tell these nodes which webhook events were delivered or dropped. `done` holds the events'
-        /// fingerprints. Each node must pass them to ``PusherWebhooks/peerFinished(_:at:)``.
+        /// Asks the caller to tell the listed nodes which webhook events were delivered or dropped. `done` holds the
+        /// fingerprints of these events. Each listed node must pass `done` to ``PusherWebhooks/peerFinished(_:at:)``.
         case tell([NodeID], done: [UInt64])
         case delivered(count: Int)
         /// Events were dropped because the queue was full or all retries failed.
@@ -82,13 +83,12 @@ package struct PusherWebhooks {
             if isOfLostPeer, change.since == nil { presumedGone.insert((), for: event.fingerprint, at: now) }
             return enqueue(event, at: now, into: &effects)
         }
-        // Another node sends the webhooks. This node stores the event in case it has to take over. That is unnecessary
-        // in two cases:
-        // - The client arrived before this node started, so the webhook for the arrival was sent long ago.
-        // - The other node has already delivered or dropped the event.
+        // Another node sends the webhooks, but this node may have to take over. So store the event, unless:
+        // - it reports a client that joined before this node started (that webhook was sent long ago), or
+        // - the other node has already delivered or dropped the event.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // Keep only the latest event: a departure cancels the stored arrival, and vice versa. If this node takes over
-        // the webhooks, it must not send the outdated event.
+        // Remove the stored event that this event makes obsolete. For example, when a user leaves, remove the event
+        // that says the user joined. Otherwise this node could send the obsolete event after taking over the webhooks.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
@@ -124,8 +124,8 @@ package struct PusherWebhooks {
     }
 }
 
-/// A cache of values, keyed by fingerprint. A value is forgotten when its lifetime ends, or when ``limit`` newer values
-/// have been inserted.
+/// A cache whose keys are fingerprints (hashes). The cache drops a value when the value expires, or when ``limit``
+/// newer values have been inserted.
 private struct RecentValues<Value> {
     static var limit: Int { 100_000 }
 

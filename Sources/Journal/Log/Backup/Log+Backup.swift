@@ -19,7 +19,8 @@ package struct BackupListing: Sendable, Equatable {
 }
 
 extension Log {
-    /// The name prefix of the hard links. Links left by an earlier process are deleted at startup.
+    /// A backup creates a hard link to each file of the log. The names of these links start with this prefix. At
+    /// startup, the log deletes any links that an earlier process left behind.
     static let backupPrefix = "backup-"
 
     /// Starts a backup of everything appended so far, and returns the files to back up. The active segment is closed

@@ -63,8 +63,8 @@ extension Log {
         }
     }
 
-    /// Whether a topic has messages both on disk and in memory. This happens if two nodes created the topic at the same
-    /// time with different durability.
+    /// Whether any topic has messages both on disk and in memory. This happens if two nodes create a topic at the same
+    /// time, one as a disk topic and the other as a memory topic.
     private var hasDividedTopics: Bool {
         topics.contains { key, topic in
             topic.ring != nil && (registry.topic(key.name)?.durability == .disk || topic.hasMessagesOnDisk)

@@ -1,6 +1,7 @@
 /// Tracks whether a compaction is running, and which files the last compaction wrote.
 package struct CompactionProgress: Sendable {
-    /// Whether a thread is performing a compaction job (a ``CompactionTicket``). Repairs wait until the job is done.
+    /// Whether a thread is running a compaction job (``CompactionTicket``). While this is true, repairs of the log must
+    /// wait.
     package private(set) var isRunning = false
     /// The file name of the newest checkpoint.
     package private(set) var checkpoint: String?

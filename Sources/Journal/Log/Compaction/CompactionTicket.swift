@@ -3,11 +3,11 @@ import Model
 /// A compaction job: the writes and syncs that must finish before segments are deleted or replaced. Any thread can
 /// perform the job while the log is in use.
 package struct CompactionTicket: Sendable {
-    /// The checkpoint to write. The log must finish `sync` before the checkpoint is written. Without that sync, a crash
-    /// could leave a checkpoint that refers to records that never reached the disk.
+    /// The checkpoint to write, and the ticket for syncing the log to disk. The log must be synced first. Otherwise,
+    /// after a crash, the checkpoint could refer to records that never reached the disk.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
-    /// The segment lengths to save. They are written to disk only if they differ from `knownLengths`, the lengths saved
-    /// previously.
+    /// The current lengths of the segments. They are written to disk only if they differ from the previously saved
+    /// lengths, `knownLengths`.
     let lengths: SegmentLengths
     let knownLengths: SegmentLengths
     let dead: [UInt32]

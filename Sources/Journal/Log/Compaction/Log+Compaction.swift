@@ -6,10 +6,10 @@ import Model
 // in a `CompactionTicket`. Then another thread performs those writes and syncs while the log stays in use.
 
 extension Log {
-    /// Applies all retention limits, deletes segments without live records, and rewrites a segment that is mostly dead.
-    /// All of this runs on the calling thread.
+    /// Frees disk space. First applies all retention limits. Then deletes the segments in which no record is retained,
+    /// and rewrites at most one segment that is mostly unused. All of this runs on the calling thread.
     ///
-    /// Call it every few seconds, and every second while the disk is full. Each call rewrites at most one segment.
+    /// Call it every few seconds, and every second while the disk is full.
     package mutating func compact(at now: WallTime) throws(StorageError) -> CompactionSummary {
         var (done, ticket) = try beginCompaction(at: now)
         if let ticket { try completeCompaction(ticket.perform(on: storage), into: &done) }
@@ -96,9 +96,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Do not call `nextSync()` here, because it clears `isDirectoryDirty`. A regular sync may run before the
-        // checkpoint's sync. With the flag cleared, the regular sync would skip the directory, and would report new
-        // files as durable too early.
+        // Do not use `nextSync()` here. It clears `isDirectoryDirty`, so the next regular sync would skip the
+        // directory. If that sync ran before the checkpoint's sync, it would report new files as durable too early.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -138,7 +137,7 @@ extension Log {
             let isLive =
                 topics[location.topic]?.move(
                     location.partition, sequence: location.sequence, to: location.position, size: location.size)
-            // The message was dropped while the segment was being rewritten.
+            // If this message was removed from the index during the rewrite, its bytes no longer count as live.
             if isLive != true { segments[number].liveBytes -= location.size }
         }
         return true
@@ -186,7 +185,8 @@ extension Log {
 
 // Compaction on a full disk.
 extension Log {
-    /// Deletes and rewrites segments to free space. The required writes may use the disk reserve.
+    /// Deletes and rewrites segments to free space. This involves writing to disk. If the disk is full, the method uses
+    /// the ``DiskReserve``.
     private mutating func makeRoom(into done: inout CompactionSummary) throws(StorageError) {
         try syncNow()
         done.dropped += try dropCovered()

@@ -46,6 +46,8 @@ struct BatchWriter {
     }
 
     /// Completes the header and returns the encoded batch.
+    ///
+    /// - Parameter durable: how far the log has been synced to disk. The header stores this location.
     consuming func encoded(durable: LogLocation) -> [UInt8] {
         var header: [UInt8] = []
         header.append(integer: SegmentFormat.batchMagic)

@@ -19,8 +19,8 @@ package struct DiskReserve: Sendable {
     private var size: Int
     /// The current size of the reserve file in bytes. Less than ``size`` if the disk ran out of space.
     private var held = 0
-    /// Whether the disk is considered full. The flag stays set until there is room for the whole reserve and for new
-    /// messages.
+    /// Whether the disk counts as full. Once true, it stays true until the disk has room both for the whole reserve
+    /// file and for new messages.
     package private(set) var isShortOfSpace = false
 
     package init(size: Int) {
@@ -50,8 +50,8 @@ package struct DiskReserve: Sendable {
 
     /// Tries to allocate the reserve again after the disk was full.
     ///
-    /// The disk stops counting as full once it has room for twice ``size``: half for the reserve and half for new
-    /// messages. Until then, the log keeps a smaller reserve if one fits.
+    /// The log treats the disk as full until there is room for twice ``size``: half for the reserve and half for new
+    /// messages. In the meantime, the log keeps a smaller reserve if one fits.
     package mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShortOfSpace else { return }
         guard size >= Self.minimum else {
@@ -78,8 +78,8 @@ package struct DiskReserve: Sendable {
 
     /// Frees disk space before the log is opened, by deleting one file that startup does not need.
     static func releaseBeforeStart(in storage: any Storage) throws(StorageError) {
-        // The log can start without any of the files in this list. If the file of segment lengths is deleted, the next
-        // compaction writes it again.
+        // The log needs none of these files to start. If the `SegmentLengths` file is deleted, the next compaction
+        // recreates it.
         for name in [fileName, IndexFile.name, SegmentLengths.name] {
             do {
                 try storage.remove(name)
@@ -105,12 +105,11 @@ extension Log {
     /// The name of the file that occupies the reserved disk space. The file's content is irrelevant.
     package static let reserveFileName = DiskReserve.fileName
 
-    /// Whether the disk is full. While it is, callers should append only records that free space, such as topic
-    /// deletions.
+    /// Whether the disk is full. If so, callers should append only records that free space, such as topic deletions.
     package var isShortOfSpace: Bool { reserve.isShortOfSpace }
 
-    /// Works like ``append(_:)``, but may use the reserved disk space. Call it for records that allow the log to delete
-    /// old data.
+    /// Works like ``append(_:)``, but may use the reserved disk space. Call it for records that will free space, such
+    /// as the deletion of a topic.
     package mutating func appendWithReserve(_ batch: [Sequenced]) throws(StorageError) {
         try withReserve { log throws(StorageError) in try log.append(batch) }
     }

@@ -1,7 +1,7 @@
 import Model
 
-/// A location in the log. `segment` identifies a segment file by its first local sequence number, and `length` is the
-/// byte offset in that file.
+/// A location in the log: a segment file, and a byte offset in that file. `segment` is the first local sequence number
+/// in the file. `length` is the offset: the number of bytes before the location.
 package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let segment: UInt64
     package let length: Int

@@ -5,8 +5,8 @@ import Model
 /// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, its length
 /// is not checked.
 ///
-/// A segment's header normally says where the previous segment ends, but recovery cannot rely on that alone. The
-/// information is lost when compaction rewrites the segment.
+/// A segment's header also holds the length of the previous segment. The file is still needed, because a segment loses
+/// that length when compaction rewrites it.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.
     var lengths: [UInt64: Int] = [:]
@@ -44,8 +44,10 @@ extension Log {
             \.number)
     }
 
-    /// Saves the lengths of the closed segments to disk. Call this method just before a segment is replaced by its
-    /// rewritten version, `draft`. For that segment, it saves the new length.
+    /// Saves the lengths of the closed segments to disk. Call this method just before you replace a segment with a
+    /// rewritten version.
+    ///
+    /// - Parameter draft: the rewritten version. Its length is saved instead of the old segment's length.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

@@ -37,8 +37,8 @@ struct DuplicateIndex: Sendable {
     /// The keys that have only one message, which is the usual case. They need less memory here than they would in
     /// `groups`.
     private var singles = SingleCopies()
-    /// Maps a copy's local sequence number to its key in `groups`. Contains only messages that are stored more than
-    /// once.
+    /// An index of the messages that are stored more than once. It maps the local sequence number of each copy to the
+    /// message's key in `groups`.
     private var several: [UInt64: UInt64] = [:]
     /// The number of copies in `groups`.
     private var groupedCount = 0
@@ -55,11 +55,11 @@ struct DuplicateIndex: Sendable {
         return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2
     }
 
-    /// Adds a copy of a message. If the message now has duplicates, returns a ``FlagUpdate`` for each copy. Otherwise,
-    /// returns an empty array.
+    /// Adds one stored copy of a message to the index. If the message has other copies within `window`, returns a
+    /// ``FlagUpdate`` for each copy, including the new one. Otherwise, returns an empty array.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because it is not told
-    ///   when the log drops a message that has no duplicates.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because the log does
+    ///   not report when it drops the only copy of a message.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -105,8 +105,8 @@ struct DuplicateIndex: Sendable {
         return []
     }
 
-    /// If a message is stored more than once, marks one damaged copy as repaired. Returns the new flags of the
-    /// message's copies.
+    /// Notes that a damaged copy of a message has been repaired. Returns the new flags for the copies of that message.
+    /// Does nothing if the message has only one copy.
     mutating func markRestored(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
@@ -115,7 +115,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes the messages that the log no longer retains. A message that has duplicates stays in the index.
+    /// Removes the index entries of messages that the log no longer retains, except for messages that have duplicates.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
@@ -126,8 +126,8 @@ struct DuplicateIndex: Sendable {
         releaseSpareCapacity()
     }
 
-    /// Renumbers the partitions. `numbers` maps old numbers to new numbers. If a partition is not in `numbers`, its
-    /// copies are removed.
+    /// Renumbers the partitions. `numbers` maps old numbers to new numbers. If a partition is missing from `numbers`,
+    /// the index forgets that partition's messages.
     mutating func renumber(_ numbers: [Int: Int]) {
         singles = singles.compactMap { copy in
             guard let number = numbers[copy.partition] else { return nil }
@@ -168,8 +168,10 @@ struct DuplicateIndex: Sendable {
         return low..<high
     }
 
-    /// Takes the copies of one message, and hides the duplicates. History shows only the copy with the earliest time.
-    /// Subscribers receive only the copy that arrived first on this node.
+    /// Returns the flags that hide the duplicates of one message. `cluster` holds all copies of the message.
+    ///
+    /// History shows only the copy with the earliest time. Subscribers receive only the copy that arrived first on this
+    /// node.
     private static func updates(on cluster: ArraySlice<Copy>) -> [FlagUpdate] {
         let left = cluster.filter { !$0.isGone }
         let first = left.map(\.sequence).min()
@@ -228,7 +230,7 @@ extension DuplicateIndex {
 /// Compressed storage for the keys that have exactly one copy.
 private struct SingleCopies: Sendable {
     private var keys = HashList()
-    /// The copies, in the same order as `keys`. A removed copy stays here and is marked as gone.
+    /// The message copy for each key, in the same order as `keys`. Removing a copy only marks its element as gone.
     private var copies = PackedList<Row>()
     /// The distinct writers (origins) of the copies. To save memory, each copy stores an index into this set instead of
     /// a whole `Origin`.

@@ -11,7 +11,8 @@ package struct Entry: Sendable {
     let segment: UInt32
     /// The position of the message's frame in the segment file. It changes when the segment is rewritten.
     package var position: UInt32
-    /// The size of the frame; for a message in memory, the size of its payload.
+    /// The number of bytes that the message occupies in its segment file. For a message in memory, this is the size of
+    /// its payload.
     var size: UInt32
     let payloadSize: UInt32
     package var flags: Flags
@@ -49,16 +50,16 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The indices in `columns` of the searchable fields. A search skips a whole ``PackedBlock`` if the wanted value is
-    /// outside the block's range for that field.
+    /// The positions of the searchable fields in the array `columns`. A ``PackedBlock`` knows the range of values in
+    /// each column, so a search can skip blocks that cannot contain a match.
     enum Column {
         static let expiry = 4
         static let segment = 5
         static let flags = 9
     }
 
-    /// The valid range of each column, checked when an entry is read from a file. The time and the expiry can have any
-    /// value.
+    /// The valid range of values for each column. An entry is checked against these ranges when it is read from a file.
+    /// The columns for the time and the expiry are not listed, because they can have any value.
     package static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

@@ -1,7 +1,9 @@
 import Model
 
-/// Tracks the epochs of each node. An epoch is one lifetime of a node's process. Some time after the process has exited
-/// and its messages have been dropped, the log *forgets* the epoch: it removes the epoch from its indexes.
+/// Tracks the epochs of each node. An epoch lasts from one start of the node until the node stops.
+///
+/// The log eventually *forgets* an old epoch, which means that it removes the epoch from its indexes. This happens only
+/// after all messages of that epoch have been dropped.
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]

@@ -14,8 +14,8 @@ package enum IndexShortage: Equatable, Sendable {
     /// An owner who uses at least 5% of the limit is blocked at once (see `reserve(beyond:forUserWith:)`). The other
     /// owners are blocked only when both of these conditions hold:
     /// - The index is more than 25% over the limit.
-    /// - All owners except the largest together use more than 25% of the limit. This condition keeps a single owner
-    ///   from blocking everybody.
+    /// - Even without its largest owner, the index would use more than 25% of the limit. So one owner alone cannot get
+    ///   everybody blocked.
     ///
     /// - Parameters:
     ///   - usage: how many bytes of the index each owner uses.
@@ -41,16 +41,16 @@ package enum IndexShortage: Equatable, Sendable {
     }
 }
 
-/// Checks a log's index against a memory limit.
+/// Checks whether a log's index fits within a memory limit.
 ///
-/// A measurement visits every topic. It therefore runs in short steps, so that the log can write and read in between.
-/// After each measurement, the budget estimates how many more records fit, and measures again once that many have been
-/// appended.
+/// Measuring the index requires visiting every topic. The work is split into short steps, so that the log can write and
+/// read in between. After each measurement, this type estimates how many more records fit. It measures again when the
+/// log has appended that many.
 package struct IndexBudget: Sendable {
     /// The minimum number of topics that one step visits.
     package static let topicsPerStep = 2_048
-    /// A step of the measurement visits this many extra topics for each record that was appended since the previous
-    /// step. So the busier the log is, the faster the index is measured.
+    /// The index's memory is measured in steps. For each record appended since the previous step, the next step visits
+    /// this many extra topics. So the busier the log is, the sooner the measurement finishes.
     private static let topicsPerRecord = 16
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -62,21 +62,24 @@ package struct IndexBudget: Sendable {
     private var lastStep: UInt64 = 0
     private var measurement: Measurement?
     private var shortage = IndexShortage.nobody
-    /// Whether retention limits were applied after the last measurement began. Its result may then be too high.
+    /// Whether old messages may have been removed since the last measurement began. If so, the measured size may be too
+    /// high.
     private var isOutdated = false
 
-    /// One pass over the topics, done in several steps. If an index is removed between two steps, another index moves
-    /// into its slot, and the pass can miss the moved one. The next measurement corrects this.
+    /// One pass over the topics to add up the memory of their indexes. The pass takes several steps. If a topic is
+    /// removed between two steps, the list of topics is reordered, and the pass can miss one. The next pass corrects
+    /// this.
     private struct Measurement {
         /// The position in ``MessageIndexes/byteCounts`` of the next topic to measure.
         var position = 0
         var total = 0
-        /// How many bytes each topic owner uses; nil if this measurement skips the owners, which are slow to look up.
+        /// How many bytes each topic owner uses. It is nil if only the total is measured, which is faster because no
+        /// owners have to be looked up.
         var usage: [String: Int]?
     }
 
-    /// - Parameter limit: the memory limit of the index in bytes. The index can grow beyond the limit, because topic
-    ///   owners who use little memory may keep adding messages for a while. See ``IndexShortage``.
+    /// - Parameter limit: the memory limit of the index in bytes. This is not a hard limit. When it is reached, users
+    ///   whose topics take little memory are not blocked at once. See ``IndexShortage``.
     package init(limit: Int) { self.limit = limit }
 
     /// Whether a measurement is unfinished or outdated. If so, call ``update(from:mayHaveShrunk:)`` again soon.
@@ -84,10 +87,11 @@ package struct IndexBudget: Sendable {
 
     private var mustRepeat: Bool { isOutdated && shortage != .nobody }
 
-    /// Measures the index's memory, one step per call. Does nothing unless a measurement is due or unfinished.
+    /// Measures how much memory the index uses. A measurement takes several calls, and each call does one step. Between
+    /// measurements, a call does nothing.
     ///
-    /// - Parameter mayHaveShrunk: whether retention limits were applied since the last call.
-    /// - Returns: the owners whose topics must now refuse messages, or nil if nothing has changed.
+    /// - Parameter mayHaveShrunk: whether retention limits were applied since the previous call.
+    /// - Returns: the users whose topics must refuse new messages because memory is short; nil if this has not changed.
     package mutating func update(from log: Log, mayHaveShrunk: Bool) -> IndexShortage? {
         if mayHaveShrunk { isOutdated = true }
         if measurement == nil {
@@ -113,7 +117,8 @@ package struct IndexBudget: Sendable {
         return shortage == before ? nil : shortage
     }
 
-    /// Visits the next topics. Returns the measurement if it is now finished.
+    /// Adds the index sizes of the next `topicCount` topics to the running measurement. Returns the measurement once it
+    /// covers all topics, and nil until then.
     private mutating func advance(by topicCount: Int, in log: Log) -> Measurement? {
         guard var pass = measurement.take() else { return nil }
         let topics = log.topics.byteCounts

@@ -1,7 +1,10 @@
 import Model
 
-/// Maps a time to a local sequence number in the log. Only messages with a message id are indexed. After a restart, the
-/// log must reload the recent ids to detect duplicates. With this index, the log can skip the older messages.
+/// Finds the place in the log (a local sequence number) that corresponds to a time. Only messages with a message id are
+/// indexed.
+///
+/// After a restart, the log reloads recent message ids, so that it can detect duplicates. This index tells the log
+/// where the recent messages begin.
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000

@@ -9,8 +9,8 @@ package struct MessageIndex: Sendable {
     package private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Rarely used fields. To save memory, topics start out sharing one instance, from ``MessageIndexes/empty``. A
-    /// topic gets its own copy when it first changes a field.
+    /// The fields that most topics never change. To save memory, all topics share one instance at first (from
+    /// ``MessageIndexes/empty``). A topic gets its own copy when it first changes a field.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. Omits the first `searchedCount` partitions, which are found
@@ -56,7 +56,9 @@ package struct MessageIndex: Sendable {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
-    /// Creates a copy of `empty`, and adds one message to the copy. The message must have no id and no time to live.
+    /// Creates an index that holds a single message. The message must have no id and no time to live.
+    ///
+    /// - Parameter empty: an empty index to use as the template.
     init(only entry: Entry, in partition: Partition, empty: MessageIndex) {
         self = empty
         var index = PartitionIndex(partition: partition)
@@ -66,8 +68,10 @@ package struct MessageIndex: Sendable {
         bytes = UInt64(entry.payloadSize)
     }
 
-    /// If the index holds exactly one message and no other data, returns that message. Otherwise returns nil.
+    /// Returns the index's only message; nil unless the index holds exactly one message and no other data.
     /// ``init(only:in:empty:)`` can rebuild the index from the result.
+    ///
+    /// - Parameter empty: an empty index. It is compared with this index to find out whether there is other data.
     func onlyMessage(addedTo empty: MessageIndex) -> (entry: Entry, partition: Partition)? {
         guard count == 1, partitions.count == 1, extras.sharesStorage(with: empty.extras) else { return nil }
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
@@ -76,8 +80,9 @@ package struct MessageIndex: Sendable {
     /// Appends a message to the ring buffer, then drops the oldest messages until the buffer is within its limits.
     /// Returns whether the message is new, and the change in the buffer's size in bytes.
     ///
-    /// - Parameter dropped: receives the entries of any on-disk messages that were dropped. A memory topic can have
-    ///   on-disk messages if another node concurrently created the same topic as a disk topic.
+    /// - Parameter dropped: receives the index entries of dropped messages that are stored on disk. A memory topic
+    ///   normally has no such messages. It can have them if two nodes created the topic at the same time, one of them
+    ///   as a disk topic.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -125,8 +130,8 @@ package struct MessageIndex: Sendable {
         return extras.value.ring!.removeFirst().cost
     }
 
-    /// Drops the oldest of the messages that are held in memory (the ring). Messages on disk are not affected. Used
-    /// after a memory topic has become a disk topic. Returns the number of bytes freed.
+    /// Drops the oldest message from the in-memory ring buffer, and returns the number of bytes freed. Messages on disk
+    /// are kept. Use this for a topic that was changed from a memory topic to a disk topic.
     mutating func dropFromRingKeepingDisk() -> Int {
         guard ring?.oldest != nil, let (sequence, cost) = extras.value.ring?.removeFirst() else { return 0 }
         for number in partitions.indices {
@@ -167,8 +172,8 @@ package struct MessageIndex: Sendable {
         bytes += UInt64(entry.payloadSize)
         if message.expiry != nil { extras.value.expiring += 1 }
         if let key = message.key, let head = RowHead(record) {
-            // Table rows skip the duplicate check below. Instead, the revision number decides which version of a row is
-            // visible.
+            // Do not check a table row for duplicates. If a row has several versions, their revision numbers decide
+            // which one is visible.
             let superseded = extras.value.rows.merge(
                 head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
             if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
@@ -281,8 +286,8 @@ package struct MessageIndex: Sendable {
         return true
     }
 
-    /// Puts a message back into the duplicate index after its damaged record has been restored. If the message no
-    /// longer has duplicates, clears its duplicate flags.
+    /// Puts a repaired message back into the index of duplicates. If the message has no duplicates any more, clears the
+    /// flags that mark it as a duplicate or hide it.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
@@ -315,7 +320,8 @@ package struct MessageIndex: Sendable {
         }
     }
 
-    /// Finds the oldest retained message, by order of arrival at this node. Returns the number of its partition.
+    /// Returns the number of the partition that holds the oldest message; nil if there are no messages. "Oldest" means
+    /// the first to arrive at this node.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -405,8 +411,8 @@ package struct MessageIndex: Sendable {
 
     /// Returns the ranges of missing offsets between `from` and `to`. Each range says why its offsets are missing.
     ///
-    /// A table also lacks the offsets of old row versions. Readers do not need those, so for a table the result
-    /// contains only the ranges that were lost to damage.
+    /// For a table, returns only the ranges that were lost to damage. A table drops old versions of its rows, and
+    /// readers need not know about those gaps.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }

@@ -51,11 +51,11 @@ package struct MessageIndexes: Sequence, Sendable {
         }
     }
 
-    /// Returns the position of a topic's index, for fast access with ``subscript(valueAt:)``. The position stays valid
-    /// only while all changes to this collection go through that subscript.
+    /// Returns where a topic's message index is stored in this collection. Pass the result to ``subscript(valueAt:)``
+    /// for fast access. The result becomes invalid if you change the collection other than through that subscript.
     ///
-    /// Call this only for a topic that is likely to grow: it expands a compact ``SingleMessage`` into a full index,
-    /// which uses more memory.
+    /// Call this only for a topic that is likely to grow. If the topic is stored as a compact ``SingleMessage``, this
+    /// method expands it into a full index, which uses more memory.
     package mutating func position(of key: TopicGeneration) -> Int? {
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }
@@ -100,7 +100,7 @@ private struct SingleMessage: Sendable {
     /// The size of the frame without the payload.
     private let overhead: UInt16
 
-    /// Returns nil if `index` holds any information that this type cannot store.
+    /// Converts `index` to the compact form. Returns nil if that would lose information.
     init?(_ index: MessageIndex, empty: MessageIndex) {
         guard let (entry, partition) = index.onlyMessage(addedTo: empty),
             entry.offset == 1, entry.expiry == .max, entry.flags.isEmpty,

@@ -59,7 +59,8 @@ package struct PackedBlock: Sendable {
         return columns
     }
 
-    /// Replaces a row. Returns false, and changes nothing, if a number is outside the bounds of its column.
+    /// Replaces a row. Returns false, and changes nothing, if one of the new values does not fit into its column (see
+    /// ``bounds(ofColumn:)``).
     mutating func replace(_ row: Int, with columns: Packable.Columns) -> Bool {
         for column in columns.indices where !bounds(ofColumn: column).contains(columns[column]) { return false }
         write(columns, at: row)
@@ -97,7 +98,7 @@ extension PackedBlock {
         writer.array(words)
     }
 
-    /// - Parameter valid: the numbers that each column may contain.
+    /// Reads a block. Throws an error if a value is outside the range that `valid` gives for its column.
     init(from reader: inout ByteReader, rows: Int, valid: [ValidColumn]) throws(FormatError) {
         lowest = Packable.Columns(repeating: 0)
         for column in widths.indices {

@@ -10,11 +10,11 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the range of element numbers that it holds. An element's number is its index
-    /// plus `packed.lowerBound`, so removing the first element does not renumber the rest.
+    /// The compressed blocks, each with the numbers of the elements that it holds. Unlike an index, an element's number
+    /// stays the same when the first element is removed. The number is the index plus `packed.lowerBound`.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
-    /// The range of element numbers that are stored in compressed form. Excludes elements that were removed from the
-    /// front of the list, even if the first block still stores them.
+    /// The numbers of the list's compressed elements. An element's number is its index plus the start of this range.
+    /// Removing the first element advances the start, even if the first block still stores that element.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
     private var tail = SmallArray<Element>()
@@ -51,8 +51,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     package mutating func append(_ element: Element) {
         tail.append(element)
-        // New elements collect uncompressed in `tail`. In a short list, compress them early to save memory. In a long
-        // list, wait for a whole block to save time.
+        // `tail` holds the newest elements, which are not compressed yet. A short list compresses `tail` after only a
+        // few elements, which saves memory. A long list waits until `tail` fills a whole block, which saves time.
         if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
     }
 
@@ -122,9 +122,9 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         keep(old.packed.count..<old.endIndex, in: &self)
     }
 
-    /// Compresses the tail. Fills up the last block before starting a new one.
+    /// Compresses `tail`, the newest elements, into blocks. If the last block has room, fills that block first.
     ///
-    /// - Parameter keepingRest: if true, compresses at most one block and leaves the remaining elements in the tail.
+    /// - Parameter keepingRest: if true, fills only one block. The elements that do not fit stay in `tail`.
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
         var rest = ArraySlice(tail)

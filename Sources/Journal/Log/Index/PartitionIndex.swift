@@ -29,8 +29,8 @@ struct PartitionIndex: Sendable {
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
-    /// The partition's only entry, if that entry is enough to rebuild the whole index. Otherwise nil, for example if
-    /// there are several entries or if earlier entries were dropped.
+    /// The partition's entry, if there is exactly one and the whole index can be rebuilt from it. Otherwise nil. For
+    /// example, the index cannot be rebuilt if earlier entries were dropped.
     var onlyEntry: Entry? {
         guard count == 1, droppedThrough == 0, droppedSequence == 0, lost.isEmpty else { return nil }
         let entry = storage[0]
@@ -50,8 +50,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times in ascending order, because searches depend on it. An entry can be out of order if its message
-        // is a duplicate: a duplicate gets the timestamp of the original message, which another node wrote earlier.
+        // Searches need the times in ascending order, so never store a time below the previous one. A duplicate message
+        // can have such a time, because it takes the timestamp of the original message.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -124,7 +124,8 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // Some of the entries may be at the very start of the list. Remove those in the same way as retention does.
+        // If `indices` begins with 0, 1, 2 and so on, remove those entries with `removeFirst()`, as if they had
+        // expired.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
@@ -154,8 +155,8 @@ struct PartitionIndex: Sendable {
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // History shows a whole block if no entry has expired, and no flag other than `hasCopies` is set.
-                // `hasCopies` is the lowest bit, so any other flag would make the value larger.
+                // All entries of the block count if none has expired and none has a flag other than `hasCopies`. One
+                // comparison is enough to check the flags, because `hasCopies` is the lowest bit.
                 block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
             },
@@ -183,8 +184,8 @@ struct PartitionIndex: Sendable {
         return index < count && self[index].sequence == sequence ? index : nil
     }
 
-    /// Converts the missing offsets `from...to` into gaps. Offsets lost to damage get the reason `lost`. All others get
-    /// `reason`.
+    /// Describes the missing offsets `from...to` as a list of gaps. A gap is marked `.lost` if damage to the log caused
+    /// it. Every other gap is marked with the `reason` argument.
     func gaps(from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         var gaps: [Gap] = []
         var next = from

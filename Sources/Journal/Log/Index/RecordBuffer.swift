@@ -29,7 +29,7 @@ struct RecordBuffer: Sendable {
         bytes += Self.cost(of: record.record)
     }
 
-    /// Removes the oldest record. Returns its sequence number and the bytes that it used.
+    /// Removes the oldest record. Returns its sequence number and the number of bytes freed.
     mutating func removeFirst() -> (sequence: UInt64, cost: Int) {
         let (sequence, record) = storage.removeFirst()
         let cost = Self.cost(of: record)

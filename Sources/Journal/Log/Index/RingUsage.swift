@@ -3,12 +3,12 @@ import DequeModule
 /// Tracks the memory used by the ring buffers of all memory topics, and chooses which message to drop when the total
 /// exceeds the limit.
 ///
-/// The choice depends on the topic owner who uses the most memory:
+/// To choose, it finds the user whose topics take up the most memory:
 ///
-/// - If that owner uses more than an eighth of the limit, that owner's oldest message is dropped. This stops one user
-///   from pushing out everyone else's messages.
-/// - Otherwise, the oldest message overall is dropped. This stops the old messages of many idle owners from pushing out
-///   the new messages of a busy owner.
+/// - If those topics use more than an eighth of the limit, their oldest message is dropped. This stops one user from
+///   pushing out everyone else's messages.
+/// - Otherwise, the oldest message overall is dropped. This stops the old messages of many idle users from pushing out
+///   the new messages of a busy user.
 package struct RingUsage: Sendable {
     /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
@@ -20,10 +20,10 @@ package struct RingUsage: Sendable {
     /// The messages in one user's topics, and how much memory they use.
     private struct Account: Sendable {
         var bytes = 0
-        /// This owner's messages, oldest first. Each also appears in the shared list for all owners.
+        /// The messages in this user's topics, oldest first. They are also in the combined list of all users' messages.
         var arrivals = Deque<Arrival>()
 
-        /// Records a new message. Returns the owner's new memory usage in bytes.
+        /// Adds a message to this account, and adds `change` to the account's size in bytes. Returns the new size.
         mutating func append(_ arrival: Arrival, change: Int) -> Int {
             arrivals.append(arrival)
             bytes += change
@@ -31,7 +31,8 @@ package struct RingUsage: Sendable {
         }
     }
 
-    /// The memory limit is divided into this many shares. A topic owner who uses more than one share counts as large.
+    /// The memory limit is divided into this many shares. If a user's topics take up more than one share, the user is
+    /// listed in `largeOwners`.
     private static let shares = 8
 
     private let limit: Int
@@ -39,8 +40,8 @@ package struct RingUsage: Sendable {
     private var arrivals = Deque<Arrival>()
     /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
-    /// The owners who each use more than `limit / shares` bytes. Only about ``shares`` owners can be that large at
-    /// once, so the list is short.
+    /// The topic owners who use more than one share of the memory limit (see ``shares``). There is room for only a few
+    /// such owners, so the list is short.
     private var largeOwners: [String] = []
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0
@@ -91,8 +92,8 @@ package struct RingUsage: Sendable {
 
     private func size(of owner: String) -> Int { accounts[owner]?.bytes ?? 0 }
 
-    /// Whether most entries in `arrivals` refer to dropped messages. If so, the caller must call
-    /// ``removeDropped(isKept:)`` to keep `arrivals` from growing without limit.
+    /// Whether the list of messages (`arrivals`) consists mostly of messages that were already dropped. If so, the
+    /// caller must call ``removeDropped(isKept:)``, or the list will grow without limit.
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.

@@ -17,8 +17,8 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [String: Row] = [:]
-    /// The old row versions that are still retained. The key is the old version's local sequence number. `by` is the
-    /// local sequence number of the version that replaced it.
+    /// The row versions that have been replaced but are still in the log, keyed by their local sequence numbers. In
+    /// each entry, `by` is the local sequence number of the replacement.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
     /// For each row with restricted access, who may read it. Keyed by the local sequence number of the row's newest
     /// version.
@@ -46,9 +46,8 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        // A retried write leaves a duplicate of the row, with revision 0. If the row already has a newer version,
-        // nobody will read that duplicate. In that case, do not set `isRestricted`, even if the duplicate has a list of
-        // readers.
+        // When a client retries a write, the duplicate is stored with revision 0. Nobody will read the duplicate if the
+        // row already has a newer version. So its list of readers must not mark the table as restricted.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
         if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {
@@ -66,8 +65,8 @@ struct RowIndex: Sendable {
         return location
     }
 
-    /// Removes and returns the old versions that can be dropped. An old version can be dropped once the version that
-    /// replaced it is durable. Returns nothing until enough old versions have accumulated.
+    /// Removes the outdated versions of rows that are no longer needed, and returns their locations. An outdated
+    /// version is needed until its replacement is durable. Does nothing while there are only a few outdated versions.
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
@@ -75,8 +74,8 @@ struct RowIndex: Sendable {
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether the row version at `sequence` was replaced by a version at or before `through`. Both arguments are local
-    /// sequence numbers.
+    /// Whether a newer version has replaced the row version at `sequence`. Only versions up to the number `through`
+    /// count. Both arguments are local sequence numbers.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

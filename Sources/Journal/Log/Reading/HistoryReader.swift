@@ -7,8 +7,8 @@ struct HistoryReader {
     private let viewer: Principal?
     private let now: WallTime
     private var limits: PageLimits
-    /// For each partition, the index of the next message to read. When the reader goes backward, the next message is at
-    /// this index minus 1.
+    /// For each partition, the reader's position as an index into the messages. Going forward, it reads the message at
+    /// this index next. Going backward, it reads the one before.
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []
@@ -75,8 +75,8 @@ struct HistoryReader {
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {
-            // Put the cursor just before the partition's next message. If there is none, use the partition's last known
-            // offset.
+            // For each partition, put the cursor just before the next message to read. If no message is left to read,
+            // put the cursor at the partition's last known offset.
             let isAtEnd = next[number] == partition.count
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }

@@ -7,9 +7,10 @@ extension Log {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
 
-    /// Finds the starting point of a read that uses message numbers (see ``Bookmark``).
+    /// Finds where to start a read that uses message numbers (see ``Bookmark``). Does not read any messages.
     ///
-    /// - Returns: an empty page with its cursor set to the starting point, and the number of messages to read.
+    /// - Returns: `page` is empty, and its cursor says where to start. `count` says how many messages to read from
+    ///   there.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
     ) -> (page: TopicPage, count: Int) {
@@ -40,11 +41,11 @@ extension Log {
     /// The numbers are valid if both of these are true:
     ///
     /// - The node has restarted only once since that process ran. A crash can lose the last messages, and new messages
-    ///   then get the same numbers. To detect this, the node must know where the log ended at the restart. It knows
-    ///   that only for the latest restart.
-    /// - The log has not forgotten any of the topic's partitions. Message numbers are computed from all partitions, so
-    ///   they change at the next restart if one is forgotten. This condition holds if the log has never forgotten an
-    ///   epoch, or if the topic is younger than `epochMemory`.
+    ///   then reuse their numbers. To detect the reuse, the node must know where the log ended at the restart. It
+    ///   remembers only the latest restart.
+    /// - The log still knows all of the topic's partitions. At each restart, the node computes the numbers from the
+    ///   partitions, so a forgotten partition would change the numbers. No partition is missing if the log has never
+    ///   forgotten an epoch, or if the topic is younger than `epochMemory`.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

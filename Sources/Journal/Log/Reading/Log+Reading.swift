@@ -1,7 +1,7 @@
 import Model
 
 extension Log {
-    /// Whether a read must wait for records that are not appended yet.
+    /// Whether `read` must wait, because it needs records that have not been appended to the log yet.
     package func isAhead(_ read: TopicRead) -> Bool {
         switch read.mode {
         case .following(_, _, let through), .resolve(_, let through), .row(_, let through): appendedThrough < through
@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // An epoch is one run of a node. The log has dropped that node's messages up to and including `epoch`. With
-            // `completeOffset`, the reader already has them up to and including `partition.origin.epoch`. So the reader
-            // can have missed messages only if the log has also dropped a later epoch.
+            // An epoch is one run of a node. The log has dropped the messages that the partition's node wrote in all
+            // epochs up to and including `epoch`. `completeOffset` means that the reader has everything up to the end
+            // of the partition's own epoch. So the reader can have missed messages only if `epoch` is later than that.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -126,7 +126,7 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may end early when filling it would take too many disk reads.
+    /// Whether the reader may return a page that is not full, in order to limit the number of disk reads.
     let mayEndEarly: Bool
 
     /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte

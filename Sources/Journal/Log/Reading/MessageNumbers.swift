@@ -8,12 +8,12 @@ import Model
 /// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offset of each old partition that is no longer in the log's indexes. These messages are gone, but they
-    /// must be counted when a message number is computed.
+    /// The last offset of each partition that the log has removed from its indexes. The messages of these partitions
+    /// are gone, but message numbers must still count them.
     private let forgotten: Cursor
 
-    /// - Parameter heads: the last known offset of each partition. This includes old partitions that the log has
-    ///   removed from its indexes since this process started.
+    /// - Parameter heads: the last known offset of each partition. A partition must be listed even if the log has
+    ///   removed it from the indexes while this process was running.
     init(topic: MessageIndex, heads: Cursor, epochs: Epochs) {
         self.topic = topic
         forgotten = Cursor(
@@ -23,8 +23,8 @@ struct MessageNumbers {
             })
     }
 
-    /// Counts the topic's messages up to the local sequence number `sequence`. The count also includes all messages
-    /// that were dropped from the start of a partition, even those that came after `sequence`.
+    /// Counts the topic's messages up to the local sequence number `sequence`. Messages that were dropped from the
+    /// start of a partition are always counted, even if their sequence numbers were higher than `sequence`.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -40,8 +40,8 @@ struct MessageNumbers {
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped this message. The result of `number(at:)` includes all dropped messages of the
-        // partition, even those newer than this message. Subtract the newer ones.
+        // Retention has already dropped this message. `number(at:)` counts all messages dropped from the partition,
+        // including those published after this one. Subtract those later messages.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
@@ -57,8 +57,9 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// Converts a message number to a cursor that marks the messages up to `number` as read. A message stays unread if
-    /// its local sequence number is above `limit`.
+    /// Converts a message number to a cursor. The cursor marks the messages up to `number` as read.
+    ///
+    /// - Parameter limit: the highest local sequence number that the cursor may mark as read.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -72,9 +73,9 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops messages by timestamp, not in the order of arrival. So it may have dropped a message that
-        // arrived recently and that the reader has not seen. `seen` counts such a message as read, so move it back to
-        // before that message.
+        // Retention may have dropped a recent message that the reader has not seen, because it drops messages by
+        // timestamp and not in order of arrival. The cursor `seen` would skip that message. Move the cursor back to
+        // before the message.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }

@@ -3,7 +3,7 @@ import Model
 /// Keeps the newest disk records in memory, so that reads near the end of the log need no disk access.
 package struct RecordCache: Sendable {
     private var records = RecordBuffer()
-    /// The cache contains every disk record after this local sequence number.
+    /// A local sequence number. Every record in the log after this number is also in the cache.
     package private(set) var floor: UInt64
 
     /// Creates an empty cache for the records after the local sequence number `sequence`.

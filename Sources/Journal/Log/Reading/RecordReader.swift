@@ -17,8 +17,8 @@ struct RecordReader {
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
-    /// Whether this reader has reached its limit of disk reads: 32 reads of `windowSize` bytes, which is 4 MiB in
-    /// total.
+    /// Whether this reader has reached its limit of 32 disk reads. Each one reads `windowSize` bytes, so the total is 4
+    /// MiB.
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
@@ -78,7 +78,8 @@ struct FrameWindow {
         return true
     }
 
-    /// The record in a frame; nil if the frame is damaged or holds another record.
+    /// Reads the record that is stored at `frame`. Returns nil if the data there is damaged, or does not have the
+    /// sequence number that `frame` expects.
     mutating func record(at frame: FrameLocation, in storage: any Storage) throws(StorageError) -> Sequenced? {
         if move(to: frame) { bytes = try storage.read(file, at: range.lowerBound, count: range.count) }
         let (start, end) = (frame.range.lowerBound - range.lowerBound, frame.range.upperBound - range.lowerBound)

@@ -1,6 +1,7 @@
 import Model
 
-/// The part of a segment that a scan needs next. It can be read on any thread, even while the log is in use.
+/// A request to read the next part of a segment while scanning the log. Any thread can perform the read, even while the
+/// log is in use.
 package struct ScanTicket: Sendable {
     let segment: Segment
     let position: Int
@@ -31,8 +32,8 @@ package struct ScanBuffer: Sendable {
     fileprivate let revision: Int
     fileprivate var steps: [(position: Int, length: Int, step: SegmentStep)] = []
 
-    /// Returns the part of a segment at `position`, if this buffer has it. Returns nil if the segment has been
-    /// rewritten since the ``ScanTicket`` was created.
+    /// Returns the data that was read from `segment` at `position`. Returns nil if this buffer does not have that data,
+    /// or if the segment's file has been replaced and the data is out of date.
     func step(of segment: Segment, at position: Int, length: Int) -> SegmentStep? {
         guard segment.number == self.segment, segment.revision == revision else { return nil }
         return steps.first { $0.position == position && $0.length == length }?.step

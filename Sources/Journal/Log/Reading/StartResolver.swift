@@ -31,22 +31,22 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// If a table reader's cursor is beyond this offset, the node moves the cursor back. This keeps the reader from
-    /// ending up with an outdated row. Suppose that the reader gets version 5 of a row from node A. It then connects to
-    /// node B, which has only version 4 and may send that. Because B has moved the cursor back, B also sends version 5
-    /// as soon as it has it.
+    /// If a table reader's cursor is beyond this offset, the node moves the cursor back to it. Otherwise the reader
+    /// could end up with an outdated row. Suppose that the reader gets version 5 of a row from node A, and then
+    /// connects to node B. B has only version 4, and may send it. When version 5 reaches B, the reader needs it again.
+    /// But B would skip it if the cursor were still at version 5.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
     /// Finds the topic's newest `limit` messages. Returns the index at which they begin in each partition.
     ///
-    /// The search keeps one index per partition, starting at the end. In each round, it looks at the entry that lies
-    /// `step` places before each index. It picks the newest of these entries, and moves only that partition's index
-    /// back to it.
-    ///
-    /// `step` is the number of messages still needed, divided by the number of partitions. So even if all partitions
-    /// moved back that far, the search would not take too many messages.
+    /// The search keeps one index per partition, and starts at the end of each partition. Each round does the
+    /// following:
+    /// - It computes `step`: the number of messages still needed, divided by the number of partitions. A larger step
+    ///   could take too many messages.
+    /// - In each partition, it looks at the entry that is `step` places before the index.
+    /// - It picks the newest of these entries, and moves that partition's index back to the entry.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
@@ -71,14 +71,14 @@ struct StartResolver {
         Stamp(time: topic.partitions[number][index].time, origin: topic.partitions[number].partition.origin)
     }
 
-    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Also removes cursor
-    /// entries that belong to another topic of the same name, such as one that was deleted.
+    /// Moves a cursor past the messages that the log no longer has. In each partition, the cursor stops just before the
+    /// next stored message. Also removes the cursor's entries for other generations of the topic.
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A cursor can claim more than this node has. For example, it can say "the reader has every row that node A
-            // wrote before its restart", while some of those rows have not reached this node yet. The reader would skip
-            // them when they arrive. So in each partition, limit the cursor to the last offset that this node knows.
+            // In each partition, limit the cursor to the last offset that this node knows. Otherwise the reader could
+            // skip rows that reach this node later. For example, a cursor can say that the reader has all rows that
+            // node A wrote before its restart, although some of these rows are still on their way.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

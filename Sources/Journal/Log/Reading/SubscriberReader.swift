@@ -85,8 +85,8 @@ struct SubscriberReader {
             if let numbers, isShown(entry) { page.numbers[entry.sequence] = numbers.number(at: entry.sequence) }
             page.reached = entry.sequence
         }
-        // Messages may be missing just before a partition's next unread message. Report such a gap now, so that the
-        // next page starts after the gap.
+        // In each partition, check whether messages are missing between the last one read and the next one. Report such
+        // a gap now, so that the next page starts after the gap.
         for (index, walk) in walks.enumerated() {
             let partition = topic.partitions[walk.partition]
             reportGap(of: index, before: walk.next < partition.count ? partition[walk.next].offset : partition.head + 1)

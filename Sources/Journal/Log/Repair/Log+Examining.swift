@@ -1,11 +1,11 @@
 import Model
 
 extension Log {
-    /// Enables the repair of damaged records from copies on peers. Returns the damage found when the log was opened,
-    /// and the positions of the records to request.
+    /// Turns on repairs, which replace damaged records with copies from peers. Returns the damage that was found when
+    /// the log was opened. The result includes the positions of the records that the caller must request from peers.
     ///
-    /// From now on, a read that needs a damaged record waits for the repair. Until the repair ends, the log does not
-    /// tell peers that the record is lost.
+    /// After this call, a read that needs a damaged record waits for the repair. The log reports a record to peers as
+    /// lost only if the repair has ended without recovering it.
     package mutating func enableRepairs() throws(StorageError) -> FoundDamage {
         repairs.isEnabled = true
         var found = FoundDamage()
@@ -162,8 +162,9 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// For each journal: the position of the last record that was read, and the number of damaged byte ranges before
-    /// that record. A journal is the sequence of records that one process wrote to one slot.
+    /// The last record that was read from each journal. A journal is the sequence of records that one process wrote to
+    /// one slot. `position` is the record's number in its journal. `parts` counts the damaged byte ranges that come
+    /// before the record.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRange] = []
 

@@ -17,9 +17,8 @@ extension Log {
         }
     }
 
-    /// Keeps each record for the repair of a later segment. That segment must be damaged, must come after segment
-    /// `number`, and must be one that may have contained the record. If there is no such segment, the record is
-    /// dropped.
+    /// Saves the records so that they can be used to repair later segments. For each record, looks for a damaged
+    /// segment after segment `number` that may have contained the record. If there is none, the record is dropped.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
@@ -29,8 +28,9 @@ extension Log {
 
     /// Finds the damaged segment in which a record from a peer belongs.
     ///
-    /// If the topic's index marks the record as damaged, the index gives the segment number. Otherwise, the result is
-    /// the first damaged segment after `last` that may have contained the record.
+    /// If the record has an index entry that is marked as damaged, that entry names the segment. Otherwise, the method
+    /// picks the first damaged segment that may have contained the record. This search skips the segment numbers up to
+    /// `last`.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -53,10 +53,11 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Repairs one damaged segment. A segment is ready for repair once peers have answered all requests for its
-    /// records. Returns nil if no segment is ready, or if a compaction is running.
+    /// Repairs one damaged segment. If the log is still appending to that segment, closes it first.
     ///
-    /// If the damaged segment is the active one, it is closed first.
+    /// This node asks its peers for the lost records. A segment can be repaired only after the peers have answered.
+    ///
+    /// - Returns: nil if no segment can be repaired yet, or if a compaction is running.
     package mutating func writeRepairs() throws(StorageError) -> RepairSummary? {
         if let failure { throw failure }
         guard !compaction.isRunning else { return nil }
@@ -157,8 +158,8 @@ extension Log {
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
             {
-                // The index still has an entry for this message. If the entry is marked as damaged, restore the message
-                // at its original place in the log. If not, the message needs no repair.
+                // The message is still in the index. It needs a repair only if its index entry is marked as damaged.
+                // The repair puts the message back at its original place in the log.
                 guard entry.flags.contains(.damaged) else { continue }
                 guard entry.segment == segment.number else {
                     elsewhere.append(record)
@@ -173,9 +174,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Each restored record needs a free sequence number. This damaged part of the segment may not have enough
-            // numbers for all records. Some records can also go into a later part, so give priority to those that
-            // cannot.
+            // Each restored record needs a free sequence number, and this damaged part of the segment may have too few.
+            // So start with the records that cannot go into a later part.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -199,8 +199,8 @@ extension Log {
         )
     }
 
-    /// Finds the last damaged place in the log where the record may have been stored. If there is no such place in a
-    /// segment after `limit.segment`, returns `limit`.
+    /// Finds the last damaged part of the log that may have held the record. Searches only the segments after
+    /// `limit.segment`. Returns `limit` if it finds nothing.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -260,8 +260,8 @@ extension Log {
         }
     }
 
-    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if the missing
-    /// records may still exist on an unreachable node.
+    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if it still lacks
+    /// records that an unreachable node may have.
     private mutating func keepUnavailable(
         _ damage: Repairs.Damage, of number: UInt32, _ holes: [(after: UInt64, before: UInt64)]
     ) {
@@ -285,8 +285,8 @@ extension Log {
     }
 }
 
-/// The last damaged place in the log where a recovered record could belong. `part` is the index of a damaged byte range
-/// within `segment`.
+/// A record that a peer has resent may fit into several damaged byte ranges of the log. This type identifies the last
+/// of these ranges. `part` is the index of the range within `segment`.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

@@ -17,8 +17,8 @@ struct Repairs: Sendable {
         /// Buffers a record from a peer, if there is room.
         mutating func addFound(_ record: Record) {
             let cost = RecordBuffer.cost(of: record)
-            // A peer must not be able to fill this node's memory. The lost records were stored in the damaged parts of
-            // the segment, so the limit is based on the size of those parts.
+            // Limit the buffer, so that a peer cannot fill this node's memory. The buffer only needs room for the lost
+            // records, so its limit depends on the size of the segment's damaged parts.
             let room = parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
             guard foundBytes + cost <= room else { return }
             found.append(record)
@@ -76,11 +76,11 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .requested } })
     }
 
-    /// Checks whether a pending repair may still restore any of the writer's records `from...to`. If so, the log must
-    /// not yet tell peers that these records are lost.
+    /// Checks whether a pending repair may still restore any of the records `from...to` that `origin` wrote to `slot`.
+    /// If so, the log must not yet tell peers that these records are lost.
     ///
-    /// - Returns: the lowest local sequence number that a restored record could get; nil if no repair is pending for
-    ///   these records.
+    /// - Returns: the earliest place in the log where such a record could be restored, as a local sequence number.
+    ///   Returns nil if no repair is pending for these records.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in

@@ -7,7 +7,7 @@ struct SegmentStep {
     /// The batch headers, frames and damaged ranges that were read, in file order. A batch that extends past the end of
     /// the read does not count as damage.
     private(set) var found: [SegmentWalk.Found] = []
-    /// The file position and length of the next read. `next` equals the segment's size once the whole segment has been
+    /// The file position at which the next read starts. It equals the segment's size once the whole segment has been
     /// read.
     private(set) var next: Int
     private(set) var length = RecordReader.windowSize
@@ -33,8 +33,8 @@ struct SegmentStep {
         bytes.withUnsafeBytes { window in
             while let each = walk.next(in: window) {
                 if case .damage(let range) = each, range.upperBound == end, end < segment.size, bytes.count == count {
-                    // What looks like damage may be a batch header that extends past the end of this read. Read the
-                    // last bytes again in the next step.
+                    // The bytes at the end of this read look damaged, but they may just be the first part of a batch
+                    // header. So the next step reads them again.
                     next = max(range.lowerBound, end - SegmentFormat.batchHeaderSize + 1)
                     if next > range.lowerBound { found.append(.damage(range.lowerBound..<next)) }
                 } else {

@@ -24,9 +24,8 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// When a limit is reached, `connectionMargin` more connections still get a permit, so that the node can send them
-    /// an error response. For any further connection, this method returns nil, and the caller must close the connection
-    /// at once.
+    /// Up to `connectionMargin` connections over a connection limit still get a permit, so that the node can send them
+    /// an error response. Beyond that, this method returns nil, and the caller must close the connection at once.
     func accept(_ peer: NetworkAddress?) -> ConnectionPermit? {
         let address = peer.flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -38,8 +37,10 @@ final class AdmissionControl: Sendable {
         return nil
     }
 
-    /// Decides whether a WebSocket upgrade is allowed. Behind a trusted proxy, the per-address limit applies to the
-    /// forwarded client address, for as long as the connection is open.
+    /// Decides whether a WebSocket upgrade is allowed.
+    ///
+    /// If the connection comes through a trusted proxy, the limit on connections per address uses the client address
+    /// that the proxy reports. The connection counts towards this limit until it closes.
     ///
     /// - Returns: nil if the upgrade is allowed. Otherwise, the reason for the refusal and the delay before a retry.
     func admit(

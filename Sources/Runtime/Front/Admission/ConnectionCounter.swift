@@ -46,7 +46,7 @@ final class ConnectionPermit: Sendable {
         self.address = address
     }
 
-    /// Returns a permit that replaces this one, and that also counts towards the limit of the client's address.
+    /// Counts the connection towards the limit of the address `client` as well. Returns the permit to use from now on.
     func countingTowards(_ client: NetworkAddress?) -> ConnectionPermit {
         guard address == nil, let client else { return self }
         _ = counter.enter(client)

@@ -11,7 +11,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The latest time at which any client was told to retry. The next refused client gets a later time.
+    /// The last retry time that was given to a refused client. The next refused client gets a later one.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {
@@ -25,8 +25,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // The wait would be longer than `longestDelay`, because too many clients are waiting. Give this client a
-            // random delay of at most `longestDelay` instead.
+            // Too many clients are waiting, so the next free retry time is more than `longestDelay` away. Cap
+            // `promised` at that limit, and give this client a random delay within the limit.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

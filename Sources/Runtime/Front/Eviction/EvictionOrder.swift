@@ -13,9 +13,9 @@ package struct ConnectionMemory: Sendable {
 
 /// Chooses the connections that a node closes when it is short of memory.
 ///
-/// Connections are ranked by the sum of two numbers: the memory of all connections of the same user, and the memory of
-/// all connections from the same address. So a client cannot hide by spreading its memory over many connections, many
-/// users or many addresses. The largest connections of a user are closed first.
+/// The order depends on how much memory each user and each IP address uses in total. So a client cannot hide by
+/// spreading its memory over many connections, even if it varies the user or the address. A user's largest connections
+/// are closed first.
 package enum EvictionOrder {
     /// A connection counts as large if it uses at least this many bytes of memory.
     static let largeBytes = 64 << 10
@@ -38,8 +38,9 @@ package enum EvictionOrder {
 
     /// Returns the indexes of the connections to close, in order.
     ///
-    /// Only the worst offenders are chosen, because the sizes are estimates. Closing them may free less than `excess`.
-    /// The caller must measure the memory again before it closes more.
+    /// The memory of a connection is only an estimate. To avoid closing too many, this method chooses only the worst
+    /// offenders, even if that frees less than `excess`. The caller must measure the memory again before it closes
+    /// more.
     ///
     /// - Parameters:
     ///   - excess: how many bytes should be freed.
@@ -75,19 +76,21 @@ package enum EvictionOrder {
 /// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
 /// cause of the shortage.
 ///
-/// An emergency occurs when memory use exceeds the limit by an eighth. Closing connections may not help, for example if
-/// topics fill the memory. So a second emergency occurs only if memory use grows again.
+/// An emergency begins when memory use exceeds the limit by an eighth. Memory use may stay that high after the
+/// connections are closed, for example if topics fill the memory. The node should not keep closing connections in vain,
+/// so the next emergency begins only if memory use grows again.
 package struct MemoryEmergency {
     private let limit: Int
-    /// The lowest memory use measured since the last emergency, in bytes. It is 0 until the first emergency.
+    /// The lowest memory use, in bytes, since the previous ``MemoryEmergency`` began; 0 if there has not been one yet.
     private var lowest = 0
 
     package init(limit: Int) { self.limit = limit }
 
-    /// An emergency can begin only when the process uses more than this many bytes of memory.
+    /// The memory limit plus an eighth, in bytes. A memory emergency can begin only if the process uses more than this.
     var threshold: Int { limit + limit / 8 }
 
-    /// Returns true if a new memory emergency begins. `used` is the number of bytes that the process uses now.
+    /// Takes a new measurement of the process's memory use, in bytes. Returns true if that measurement starts a new
+    /// emergency.
     package mutating func isReached(at used: Int) -> Bool {
         lowest = min(lowest, used)
         guard used > threshold, used > lowest + limit / 32 else { return false }

@@ -8,7 +8,7 @@ import WebSocket
 enum EvictionTarget: Sendable {
     /// A connection with a session.
     case client(ConnectionID)
-    /// A connection that has a channel. It had no session when the guard decided to end it.
+    /// A connection that had a channel but no session when the ``MemoryGuard`` chose it.
     case channel(any Channel)
     /// A connection that had not sent its first request when it was chosen.
     case socket(NIOLoopBound<BareSocket>)
@@ -67,7 +67,8 @@ extension FrontLoop {
         (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.heldBytes ?? 0
     }
 
-    /// Closes `targets` in order, and stops when `evictionTime` has passed. Returns the remaining targets.
+    /// Closes `targets` in order. Stops early once it has run for as long as `evictionTime` (20 ms). Returns the
+    /// targets that it did not get to.
     func evict(_ targets: ArraySlice<EvictionTarget>) -> ArraySlice<EvictionTarget> {
         let end = NIODeadline.now() + Self.evictionTime
         var rest = targets
@@ -83,8 +84,9 @@ extension FrontLoop {
         return rest
     }
 
-    /// Call this after writing to a client's channel. If the ``OutputGuard`` reports an emergency and much of the
-    /// client's output is unsent, closes the connection. The client is not told why, because its socket is full.
+    /// Closes a client's connection if the node is short of memory (see ``OutputGuard``) and much of the client's
+    /// output is unsent. The client is not told why, because its socket is full. Call this after writing to the
+    /// client's channel.
     ///
     /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
     func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {

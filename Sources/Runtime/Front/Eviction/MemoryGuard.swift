@@ -7,11 +7,11 @@ import NIOCore
 ///
 /// Each connection has limits of its own, but thousands of connections can together use more memory than the machine
 /// has. So the guard measures the memory of the whole process. If the process is over the limit, the guard estimates
-/// how much each connection uses, and chooses which ones to close (``EvictionOrder``). The estimates cannot replace the
-/// measurement: connections share large messages, so the sum of the estimates would be too high.
+/// how much each connection uses, and chooses which ones to close (``EvictionOrder``). Adding up the estimates would
+/// not give the memory of the process: connections share large messages, so the sum would be too high.
 ///
-/// If closing connections cannot help, the guard makes the node refuse new topics and rows. This happens when topics
-/// and rows use more memory than ``MemoryShares`` predicts, for example because topic names are unusually long.
+/// Topics and rows can use more memory than ``MemoryShares`` predicts, for example if topic names are unusually long.
+/// Closing connections does not free that memory. The guard then makes the node refuse new topics and rows.
 struct MemoryGuard: Sendable {
     /// The memory limit of the process in bytes.
     let limit: Int
@@ -22,7 +22,7 @@ struct MemoryGuard: Sendable {
     /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s). It determines how long the
     /// guard can safely sleep between measurements.
     private static let growthRate = 2 << 20
-    /// The bounds of the time between two measurements, in milliseconds.
+    /// The shortest and the longest time between two measurements of memory use, in milliseconds.
     private static let intervals = 50...2_000
     private static let warningInterval: Duration = .seconds(60)
 

@@ -3,8 +3,8 @@ import Model
 /// Watches the node's memory while an event loop writes to its clients.
 ///
 /// Some connections need their own copy of a message, for example because they use TLS. The loop makes all these copies
-/// in one go. They could fill the memory before the ``MemoryGuard`` can act. So the loop measures the memory itself. In
-/// a ``MemoryEmergency``, the loop closes the connections that cannot send their output.
+/// in one go, and could run out of memory before the ``MemoryGuard`` reacts. To prevent this, the loop checks the
+/// memory use as it writes. In a ``MemoryEmergency``, the loop closes the connections that cannot send their output.
 package struct OutputGuard {
     /// The loop measures the memory each time it has written this many bytes to its clients: 1 MiB.
     package static let measuringInterval = 1 << 20
@@ -24,13 +24,15 @@ package struct OutputGuard {
 
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
-    ///   - heapInUse: returns the bytes that are allocated on the heap. By default, all resident memory counts.
+    ///   - heapInUse: returns the number of bytes allocated on the heap. If you omit it, the guard assumes that all of
+    ///     the process's resident memory is in use.
     package init(limit: Int, heapInUse: @escaping () -> Int = { .max }) {
         emergency = MemoryEmergency(limit: limit)
         self.heapInUse = heapInUse
     }
 
-    /// Counts the bytes that the loop has written. Returns whether the node is in a ``MemoryEmergency``.
+    /// Returns whether the node is in a ``MemoryEmergency``. To save work, it measures memory use again only after the
+    /// event loop has written enough bytes.
     ///
     /// - Parameter measure: returns the resident memory of the process in bytes.
     package mutating func isInEmergency(
@@ -46,7 +48,8 @@ package struct OutputGuard {
         return emergencyEnd > .zero && now() < emergencyEnd
     }
 
-    /// Estimates the memory in use. Like the ``MemoryGuard``, it leaves out free memory that the allocator keeps.
+    /// Estimates the memory in use. Free memory that the allocator has not returned to the system does not count.
+    /// ``MemoryGuard`` measures in the same way.
     private mutating func usedBytes(resident: Int, at now: MonotonicTime) -> Int {
         guard resident > emergency.threshold else { return resident }
         if now >= nextHeapMeasurement {

@@ -2,14 +2,15 @@ import Broker
 import DequeModule
 import Model
 
-/// Output that waits until a congested client has read what is already queued.
+/// Holds the output for a congested client until the client has read its earlier output.
 ///
-/// The broker stops delivering to a congested client, but it may already have produced a whole batch of deliveries
-/// (``DeliveryTurn/slice``). Encoding them all at once could take gigabytes, because some protocols encode a message
-/// once per subscription. The backlog therefore keeps the messages unencoded, so that each payload is stored only once.
+/// When a client becomes congested, the broker stops delivering to it. But the broker may already have produced a whole
+/// batch of deliveries (``DeliveryTurn/slice``). Once encoded, that batch could take gigabytes, because some protocols
+/// encode a message once per subscription. So the backlog keeps the messages unencoded, and stores each payload only
+/// once.
 ///
-/// The backlog's size is bounded. It holds at most one batch of deliveries. Replies and presence events have their own
-/// limits, and subscription notices are capped by ``entryLimit``.
+/// A backlog cannot grow without limit. It holds at most one batch of deliveries. ``entryLimit`` limits the notices
+/// about subscriptions. Replies and presence events have their own limits.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
@@ -61,10 +62,11 @@ final class Backlog {
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
-    /// Makes later replies discardable, like messages. Call this before writing a reply that contains a cursor.
+    /// Allows the connection to drop all later replies when it closes. Call this before writing a reply that contains a
+    /// cursor.
     ///
-    /// Normally, a closing connection drops the messages in its backlog but still sends the replies. A cursor in such a
-    /// reply would point past the dropped messages, so the client would skip them when it resumes.
+    /// Normally, a closing connection drops the messages in its backlog but still sends the replies. But a reply's
+    /// cursor could point past the dropped messages. A client that resumed from that cursor would never receive them.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
@@ -116,18 +118,18 @@ extension ClientConnection {
         loop.pause.then { self.writeBacklog() }
     }
 
-    /// Empties the backlog so that a closing connection can write its last frames. Waiting replies are written, and
-    /// waiting messages are dropped. The client can get those messages later by resuming from its cursor.
+    /// Empties the backlog of a connection that is closing. Sends the replies in the backlog, but drops the published
+    /// messages. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Newer frames for this client may be waiting in a batch that several connections share. Move those frames into
-        // the backlog, so that they are dropped together with the older messages. If the client received the newer
-        // frames, it would resume after them and never get the older messages.
+        // The client must not receive messages that are newer than the dropped ones. Otherwise its cursor would move
+        // past the dropped messages, and it would never get them. Newer messages may be waiting in a batch that several
+        // connections share. Move them into the backlog, so that they are dropped too.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries
-        // Keep the backlog, although it is empty. While it exists, the connection counts as congested and gets no
-        // further messages.
+        // Empty the backlog, but do not set it to nil. A connection that has a backlog counts as congested, and so gets
+        // no further messages.
         (backlog.entries, backlog.isWriting) = ([], true)
         for case .reply(let bytes, let frames) in entries { enqueue(bytes, frames: frames) }
     }

@@ -16,17 +16,18 @@ package struct SharedBody {
         isCompressed = compressed != nil
     }
 
-    /// Returns the buffers of a final, unmasked WebSocket frame. The payload is `head`, then this body, then `tail`.
+    /// Builds a WebSocket frame whose payload is `head`, then ``bytes``, then `tail`. The frame is final and unmasked,
+    /// and is returned as a list of buffers.
     ///
-    /// A compressed body is not compressed again. Instead, `head` and `tail` are placed around the body as uncompressed
-    /// DEFLATE blocks. This is valid because the body refers to no earlier data, and ends at a block boundary.
+    /// If ``bytes`` is already compressed, `head` and `tail` are added as uncompressed DEFLATE blocks. The result is
+    /// valid DEFLATE data, because ``bytes`` refers to no earlier data and ends at a block boundary.
     package func frame(_ opcode: Opcode, head: [UInt8], tail: [UInt8]) -> [WireBytes] {
         var (sentHead, sentTail) = (head, tail)
         if isCompressed {
             sentHead = Self.storedBlocks(head)
-            // A compressed message must end with an empty DEFLATE block whose last four bytes are cut off (RFC 7692
-            // §7.2.1). The compressed body already ends that way. To continue after it, restore the four bytes and
-            // append `tail`. Then end with a new cut-off block.
+            // A compressed message ends with an empty DEFLATE block, but omits that block's last four bytes, 00 00 FF
+            // FF (RFC 7692 §7.2.1). The body was compressed as a whole message, so it lacks these bytes. Add them, and
+            // then add `tail`. The final 00 is the shortened empty block that ends the new message.
             if !tail.isEmpty { sentTail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
@@ -56,18 +57,20 @@ package struct SharedBody {
     }
 }
 
-/// A cache of the encoded bodies of large events that an event loop has sent recently. Confined to its loop.
+/// A cache of the large events that an event loop has recently encoded. Only that loop may use it.
 ///
-/// Fan-out encodes a message once for all subscribers. But some receivers are served one by one: filtered
-/// subscriptions, groups, consumers, and clients that are catching up. This cache lets them share one encoded copy too.
+/// Normally, the loop encodes a message once and sends it to all subscribers together. But it serves some receivers
+/// separately: filtered subscriptions, groups, consumers, and clients that are catching up. With this cache, they also
+/// share one encoded copy of the body.
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
     /// The maximum size of the cache: 16 MiB, counting both the encoded bodies and their original messages. Above this
     /// size, the oldest bodies are dropped. The newest body always stays.
     ///
-    /// The cache counts the uncompressed size of each body. Otherwise an attacker could learn compressed sizes from the
-    /// metrics, which show when the cache has overflowed. See ``WireBytes`` for why these sizes must stay secret.
+    /// A compressed body counts with its uncompressed size, because compressed sizes must stay secret (see
+    /// ``WireBytes``). The metrics show when the cache overflows. If the cache counted compressed sizes, an attacker
+    /// could work them out from the metrics.
     package static let byteLimit = 16 << 20
 
     private struct Entry {

@@ -49,12 +49,12 @@ extension ClientConnection {
     }
 
     private func sendOrScheduleQueue() {
-        // While the connection opens, its output may be held back (`isOutputHeld`). Nothing else limits the size of
-        // that output, so release it as soon as it exceeds the threshold.
+        // While a connection is opening, its output may wait in the queue (`isOutputHeld`). Stop holding the output
+        // once it exceeds the threshold. Otherwise the queue could grow without limit.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if the queue is empty now. The loop limits how much data it compresses, and only a flush
-        // resets the count. Once the limit is reached, messages are sent uncompressed.
+        // Request a flush even if the queue is empty now. The loop compresses only a limited amount of data between two
+        // flushes. Without a flush, it would reach that limit and then send all messages uncompressed.
         needsFlush()
     }
 
@@ -119,7 +119,8 @@ extension ClientConnection {
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         guard case .channel(let context) = transport else { return }
         let byteCount = outbound.queuedBytes
-        // TLS copies everything. On a plain socket, a few short frames next to shared buffers do not matter.
+        // The output counts as shared with other connections if only a few of its bytes belong to this connection
+        // alone. With TLS it is never shared, because encryption makes a copy.
         let isShared = outbound.descriptor != nil && outbound.unsharedBytes < Outbound.shortWrite
         outbound.unsharedBytes = 0
         var rest = outbound.drain()[...]

@@ -12,9 +12,9 @@ extension ClientConnection {
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)
             if getsockopt(descriptor, CInt(IPPROTO_TCP), TCP_INFO, &information, &length) == 0 {
-                // Prefer received data as the sign of life, because the client's kernel sends TCP acks even if the
-                // program hangs. Fall back to acks for clients that do not answer pings, because they may never send
-                // data.
+                // Measure how long the client has been silent. If the client answers pings, count only data from it,
+                // because its kernel sends TCP acks even while the program hangs. Other clients may never send data, so
+                // use their TCP acks.
                 let silence = answersPings ? information.tcpi_last_data_recv : information.tcpi_last_ack_recv
                 heardAt = now + .milliseconds(-Int64(silence))
             }

@@ -3,8 +3,8 @@ import Broker
 /// Sends a batch of frames straight to the sockets of its subscribers, bypassing their output queues. Confined to one
 /// event loop.
 final class DirectSender {
-    /// Stored in `descriptors` in place of a socket if a connection does not allow direct sends. Such a connection has
-    /// queued frames, is closing, or uses TLS.
+    /// The value in `descriptors` that means "do not send directly to this connection". It is used if the connection
+    /// has queued frames, is closing, or uses TLS.
     private static var noDirectSend: CInt { -1 }
 
     /// The socket of each connection, by connection index.
@@ -32,11 +32,12 @@ final class DirectSender {
 
     /// Sends a batch of frames to the connections on a subscriber list. This is the inner loop of fan-out.
     ///
-    /// Only connections that use the encoding `form` and are waiting for this batch are included. The method notes in
-    /// `batches` that they are no longer waiting.
+    /// Skips connections that do not use the encoding `form`, or that are not waiting for this batch. Marks all others
+    /// in `batches` as no longer waiting.
     ///
-    /// - Returns: `sent` is the number of sockets that accepted all bytes. `rest` lists the other connections, each
-    ///   with a ``DirectSendOutcome``. The outcome is nil if the connection does not allow direct sends.
+    /// - Returns: `sent` is the number of connections whose sockets accepted all bytes. `rest` lists the connections
+    ///   that still need some or all of the bytes. Each has a ``DirectSendOutcome``, or nil if it does not allow direct
+    ///   sends.
     func send(
         _ bytes: UnsafeRawBufferPointer, to members: Hub.List, of list: ListID, in form: WireForm.Index,
         batches: inout SharedBatches

@@ -4,8 +4,8 @@ import WebSocket
 /// Creates WebSocket frames. It compresses a frame if the client negotiated compression and the result is smaller. Each
 /// event loop has its own compressor, which no other loop may use.
 struct FrameCompressor: ~Copyable {
-    /// How many bytes a loop may compress between two flushes: 4 MiB, which can take 0.2 s. Once this budget is used
-    /// up, messages are sent uncompressed (RFC 7692 §6), so that a burst does not block the loop.
+    /// How many bytes an event loop may compress between two flushes: 4 MiB. Compressing that much can take 0.2 s.
+    /// Further messages are sent uncompressed (RFC 7692 §6), so that a burst does not block the loop.
     private static let bytesPerTick = 4 << 20
 
     /// The bytes compressed since the last flush.

@@ -39,8 +39,8 @@ extension FrontLoop {
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
         var (bytes, isShared) = (event.bytes, true)
         if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
-            // Building one frame with the subscription ID would copy the message. A large message is too costly to
-            // copy, so queue the message and the text around it as separate buffers.
+            // Avoid copying a large message: queue it as it is, with separate buffers for the text before and after it.
+            // A small message is copied into one frame, together with the subscription ID.
             guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
             bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
             isShared = false

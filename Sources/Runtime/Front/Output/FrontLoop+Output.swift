@@ -16,8 +16,8 @@ extension FrontLoop {
         }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // The subscribers in this list may share a batch of unsent messages. This connection must not get those
-        // messages, because they were published before it subscribed.
+        // The topic's other subscribers may share a batch of unsent messages. Those messages were published before this
+        // connection subscribed, so exclude the connection from the batch.
         batches[list]?.exclude(connection)
     }
 
@@ -32,9 +32,9 @@ extension FrontLoop {
         hub.drop(list)
     }
 
-    /// Takes a connection out of the batch that it shares with other subscribers, and adds the batch's frames to the
-    /// connection's own queue. To keep the output in order, call this method before you write anything else to the
-    /// connection.
+    /// Removes a connection from a pending batch of frames for several subscribers. The connection gets those frames
+    /// through its own queue instead. Call this method before you write anything else to the connection, so that its
+    /// output stays in order.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }

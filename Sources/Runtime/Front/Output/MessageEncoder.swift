@@ -2,14 +2,15 @@ import Dialects
 import Model
 import WebSocket
 
-/// A message that is encoded once and shared by all subscribers with the same ``WireForm``. The value is discarded when
-/// the message has been written to all of them.
+/// A message that is encoded once and shared by all subscribers with the same ``WireForm``. It is kept only until it
+/// has been written to all of these subscribers.
 struct SharedEvent {
     let item: Sequenced
-    /// The bytes that every subscriber gets. Nil if the bytes differ because they include each subscriber's
+    /// The encoded message, if it is the same for all subscribers. Nil if each subscriber's copy must include its own
     /// subscription ID (``WireForm/branch``).
     let bytes: WireBytes?
-    /// Caches the encoded message for subscribers whose frames contain a subscription ID.
+    /// The encoded message without a subscription ID, cached for each encoding. Each subscriber's ID is added when its
+    /// frame is built.
     fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
     fileprivate var branchFrames: [BranchFrameKey: WireBytes] = [:]
 }

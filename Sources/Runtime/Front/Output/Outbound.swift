@@ -26,7 +26,7 @@ struct Outbound {
     /// The frames written since the last flush.
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
-    /// The bytes that were queued for this connection alone since the queue was last sent.
+    /// How many of the bytes written since the last flush are meant only for this connection.
     var unsharedBytes = 0
     /// The number of writes that the NIO channel has not finished. Direct writes to the socket must wait until it is 0.
     /// Connections that never write directly (`descriptor` is nil) do not count their writes.

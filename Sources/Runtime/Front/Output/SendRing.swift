@@ -3,11 +3,13 @@ import Glibc
 
 /// Sends the same bytes to many sockets with one system call, through io_uring(7).
 ///
-/// The sends are non-blocking, so the kernel performs all of them, in order, before the system call returns. On
-/// machines where system calls are expensive, this needs less CPU than one `send(2)` per socket (see ``isFaster``). If
-/// there is only one socket, a normal `send(2)` is used. Only the thread that created the ring may use it.
+/// No send waits for its socket. The kernel performs all sends, in order, before the system call returns. Where system
+/// calls are expensive, the ring needs less CPU than one `send(2)` per socket (see ``isFaster``). For a single socket,
+/// this class uses a normal `send(2)`.
+///
+/// Only the thread that created the ring may use it.
 package final class SendRing {
-    /// Maximum number of sockets in one call.
+    /// The maximum number of sockets that the ring sends to with one system call.
     package static let capacity = 256
 
     private let ring = UnsafeMutablePointer<io_uring>.allocate(capacity: 1)

@@ -5,17 +5,17 @@ import Broker
 /// All connections on a subscriber list get the same frames. So they share one batch instead of queueing the frames
 /// separately. At the next flush, each connection gets the batch with one `send`.
 ///
-/// A connection shares at most one batch at a time. It also has a private queue, which the flush sends before the
-/// batch. A new frame in that queue would therefore overtake the older frames in the batch. To prevent this, the loop
-/// copies the batch's frames to the queue before it adds the new frame. From then on, the connection is *excluded* from
-/// the batch.
+/// A connection shares at most one batch at a time. Frames for that connection alone go into its private queue. A flush
+/// sends the private queue first, so a new private frame could overtake older frames in the batch. To keep the order,
+/// the loop first copies the batch's frames into the private queue, and then adds the new frame. The connection no
+/// longer shares the batch after that: it is *excluded*.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
     /// The subscriber lists for which a batch was started since the last flush, oldest first.
     private var opened: [ListID] = []
-    /// For each connection, the batch that it will receive at the next flush. A batch is identified by its subscriber
-    /// list.
+    /// For each connection, the subscriber list whose batch the connection will receive at the next flush; nil if there
+    /// is none.
     private var awaited: [ListID?] = []
 
     /// The unsent batch of a subscriber list; nil if the list has none.

@@ -2,8 +2,9 @@ import NIOCore
 
 /// Bytes for a client's socket, and the size that they would have without compression.
 ///
-/// Metrics must count only ``uncompressedSize``. Repeated text compresses better. So if a frame holds a secret and an
-/// attacker's guess, its compressed size would show whether the guess is right (the CRIME attack).
+/// Metrics must count only ``uncompressedSize``, because the compressed size can leak secrets (the CRIME attack).
+/// Suppose that a frame holds both a secret and an attacker's guess of it. If the guess is right, the text repeats, and
+/// the compressed frame is smaller.
 package struct WireBytes: Sendable {
     package private(set) var buffer: ByteBuffer
     package private(set) var uncompressedSize: Int

@@ -4,17 +4,17 @@ import WebSocket
 /// The format in which a subscriber gets messages. It has two parts: the framing, and the ``EventEncoding`` that
 /// produces the text inside the frame.
 ///
-/// Each subscriber in the ``Hub`` has a wire form. ``FrontLoop/fanOut(_:to:)`` encodes a message once per form in use,
-/// not once per subscriber.
+/// Each subscriber in the ``Hub`` has a wire form. ``FrontLoop/fanOut(_:to:)`` encodes a message once for each form,
+/// and sends the result to all subscribers with that form.
 ///
-/// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It reaches the
-/// connection as a ``Notice/event(_:)`` and is encoded for that connection alone. Large messages are an exception:
-/// connections share their encoded bodies through the ``BodyCache``.
+/// Some messages go to only one connection, for example when they are replayed from the log. The connection gets such a
+/// message as a ``Notice/event(_:)``, and encodes the message itself. If the message is large, the connection shares
+/// the encoded body with other connections through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame. It is compressed unless `window` is nil. All subscribers with the same wire form get the same
     /// bytes.
     case frame(EventEncoding, window: DeflateWindow?)
-    /// The encoded message alone, for plain TCP. All subscribers with the same form get the same bytes.
+    /// The encoded message without a frame, for plain TCP. All subscribers with the same encoding get the same bytes.
     case unframed(EventEncoding)
     /// An event in a streamed HTTP response. Subscribers with the same encoding get the same text, followed by a suffix
     /// that is written separately for each subscriber (``StreamDialect/ending(of:)``).

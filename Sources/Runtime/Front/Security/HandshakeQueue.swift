@@ -13,8 +13,8 @@ import DequeModule
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// Answered handshakes may run this many steps in a row while a new handshake is waiting. The new handshake then
-    /// gets one step.
+    /// How many steps in a row go to answered handshakes before a new handshake gets one step. A handshake is
+    /// *answered* once the node has sent anything to the client.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()
@@ -41,8 +41,8 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
         return new.next(isOpen) ?? answered.next(isOpen)
     }
 
-    /// Records how long a step took. Returns true if the loop must now pause its handshakes. In that case, the caller
-    /// must call ``endPause()`` later.
+    /// Records how long the loop spent on one step of a handshake. Returns true if the loop must now pause its
+    /// handshakes. In that case, the caller must call ``endPause()`` later.
     package mutating func count(_ time: Duration) -> Bool {
         spent += time
         return spent >= Self.turnLength

@@ -61,13 +61,13 @@ final class TLSThrottle: ChannelDuplexHandler {
     private let address: NetworkAddress?
     /// Nil once the connection has closed.
     private var context: ChannelHandlerContext?
-    /// The handler that receives the decrypted bytes. It becomes nil when the first decrypted bytes arrive, so nil
-    /// means that the TLS handshake is complete.
+    /// The ``Sniffer`` that comes after TLS in the pipeline. This property is set to nil as soon as the sniffer has
+    /// received decrypted bytes. So nil means that the TLS handshake is complete.
     private var sniffer: Sniffer?
     /// The input that is buffered while this connection waits for the scheduler.
     private var held: ByteBuffer?
-    /// Time that TLS has spent on input, and that the ``HandshakeScheduler`` has not counted yet. Only reads that took
-    /// longer than ``expensiveRead`` are included.
+    /// The time that TLS has spent on this connection's slow reads, and that is not yet reported to the
+    /// ``HandshakeScheduler``. A read is slow if it takes longer than ``expensiveRead``.
     private var debt = Duration.zero
     /// Whether this connection is in the scheduler's queue.
     private var isWaiting = false
@@ -109,7 +109,7 @@ final class TLSThrottle: ChannelDuplexHandler {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
-        // This measures TLS alone. The later handlers do not run yet, because NIOSSL holds the decrypted bytes until
+        // `time` includes only the TLS work. NIOSSL passes the decrypted bytes to the next handler later, in
         // `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
         if time > Self.expensiveRead { debt += time }
@@ -124,8 +124,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     func read(context: ChannelHandlerContext) {
-        // During the handshake, keep reading from the socket while the connection waits for its turn. When the turn
-        // comes, TLS can then process a complete handshake message.
+        // A handshake may have to wait until the scheduler lets it run. Keep reading from the socket meanwhile, so that
+        // TLS later gets a complete handshake message.
         let hasRoom = sniffer != nil && held?.readableBytes ?? 0 < Self.heldLimit
         if isWaiting, !hasRoom { isReadHeld = true } else { context.read() }
     }
@@ -139,8 +139,8 @@ final class TLSThrottle: ChannelDuplexHandler {
         context.write(data, promise: promise)
     }
 
-    /// Passes the buffered input to TLS, and resumes reading from the socket. Returns the time that TLS needed for this
-    /// input, plus any earlier time that has not been counted yet (``debt``).
+    /// Passes the buffered input to TLS, and resumes reading from the socket. Returns the time that TLS has spent on
+    /// this connection and that the scheduler has not counted yet. That is the time for this input, plus ``debt``.
     fileprivate func runStep() -> Duration {
         isWaiting = false
         var time = debt

@@ -20,7 +20,8 @@ package struct InputQueue<Connection> {
     private var classes = Array(repeating: CostClass(), count: classCount)
     /// An index into `classes`: the cost class of the connection that ``next()`` returned most recently.
     private var current = 0
-    /// The lowest `timeUsed` among the cost classes that have waiting connections. ``next()`` updates it.
+    /// The lowest `timeUsed` in `classes`. Only classes with waiting connections are considered. ``next()`` updates
+    /// this value.
     private var baseline = Duration.zero
 
     package init() {}
@@ -30,8 +31,8 @@ package struct InputQueue<Connection> {
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
-        // While a cost class has no waiting connections, its `timeUsed` falls behind that of the other classes. Raise
-        // it to `baseline`. Otherwise, this class would get every turn until it had caught up.
+        // A cost class uses no time while it is empty. Raise its `timeUsed` to the lowest value among the busy classes
+        // (`baseline`). Otherwise, this class would get every turn until it had caught up with them.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
         classes[index].waiting.append(connection)
     }

@@ -22,7 +22,7 @@ protocol ScheduledInput: AnyObject {
 final class InputScheduler {
     /// HTTP input up to this size is cheap, and never waits.
     static let cheapHTTPBytes = 1_024
-    /// How long one iteration of the loop may process input as it arrives.
+    /// How much time one iteration of the event loop may spend on newly arrived input. Any further input is postponed.
     private static let immediateLimit = TimeAmount.milliseconds(20)
     /// How long the event loop processes postponed input before it pauses for other work.
     private static let roundLimit = Duration.milliseconds(10)
@@ -31,7 +31,7 @@ final class InputScheduler {
 
     private let eventLoop: any EventLoop
     private let pause: LoopPause
-    /// Has at most one entry per connection.
+    /// The connections whose input is waiting to be processed. Each connection appears at most once.
     private var queue = InputQueue<any ScheduledInput>()
     private var isRoundDue = false
     /// The nanoseconds spent in ``runImmediately(_:)`` during this iteration of the loop.

@@ -116,8 +116,8 @@ final class SocketPoller: ChannelDuplexHandler {
     }
 
     func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
-        // The descriptor that NIO watches now refers to the eventfd. Make it refer to the epoll instance again, or NIO
-        // cannot unregister it.
+        // Undo the `dup2` from `init`. NIO registered the descriptor while it referred to the epoll instance, and can
+        // unregister it only if it refers to that instance again.
         if epoll >= 0 { try? replaceWatchedFile(with: epoll) }
         context.close(mode: mode, promise: promise)
     }
@@ -136,8 +136,10 @@ private func checked(_ result: CInt, _ call: String) throws -> CInt {
 }
 
 extension EventLoopFuture where Value == any Channel {
-    /// Returns the channel from this future, which must already be complete. Use this after a NIO bootstrap has wrapped
-    /// an existing descriptor. If the bootstrap runs on the channel's own event loop, it completes the future at once.
+    /// Returns the channel of a future that is already complete. Crashes if the future is not complete.
+    ///
+    /// Use this after asking a NIO bootstrap to create a channel for an existing socket. The future is complete at once
+    /// if you call the bootstrap on the channel's own event loop.
     func completedValue() throws -> any Channel {
         var result: Result<any Channel, any Error>?
         assumeIsolated().whenComplete { result = $0 }

@@ -2,9 +2,9 @@ import NIOCore
 
 /// Allocates read buffers that are released after each read, so that idle connections need almost no memory.
 ///
-/// NIO keeps each connection's first buffer permanently. If a later read asks for a larger buffer, NIO allocates a
-/// temporary one. This allocator makes the first buffer tiny, so that every later read asks for a larger buffer and
-/// gets a temporary one.
+/// NIO never releases the first buffer that it allocates for a connection. But if a later read needs a larger buffer,
+/// NIO allocates a temporary one. So this allocator makes the first buffer tiny, and every later read gets a temporary
+/// buffer.
 ///
 /// Temporary buffers start at 1 KiB, a size that malloc serves from its per-thread cache. The size doubles when a read
 /// fills the buffer, up to 64 KiB. The size is halved when a read fills less than a quarter of the buffer.

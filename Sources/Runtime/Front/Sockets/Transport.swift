@@ -21,8 +21,8 @@ enum Transport {
         switch self {
         case .bare(let socket): return socket.reader == nil ? nil : socket.descriptor
         case .channel(let context):
-            // Avoid `withUnsafeTransportIfAvailable`. It casts to a constrained protocol type, which is many times
-            // slower than the cast below.
+            // We could call `withUnsafeTransportIfAvailable` here, but it is many times slower than this cast, because
+            // it casts to a constrained protocol type.
             guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
             func descriptor(of core: some NIOTransportAccessibleChannelCore) -> CInt? {
                 try? core.withUnsafeTransport { $0 as? CInt }

@@ -17,8 +17,8 @@ final class BusLane {
     private var descriptor: Int32 = -1
     private var sealer: FrameSealer?
     private var queue = FrameQueue()
-    /// An encrypted frame that the socket has not accepted yet. Frames are numbered when they are encrypted, and must
-    /// arrive in that order. So this frame must be sent before all others.
+    /// The frame to send next. It is already encrypted, but the socket has not accepted it yet. No other frame may
+    /// overtake it, because the peer expects frames in the order in which they were encrypted.
     private var sealed: (chunk: UnsafeMutableRawBufferPointer, plaintext: Int)?
     private var hello: LinkHello?
     private var helloPause: Duration
@@ -35,7 +35,7 @@ final class BusLane {
     /// Whether anything is queued for sending.
     var hasWork: Bool { hello != nil || hasFrames }
 
-    /// Whether any frames are queued, encrypted or not.
+    /// Whether any frames are waiting to be sent. This includes frames that are already encrypted.
     var hasFrames: Bool { sealed != nil || !queue.isEmpty }
 
     /// The descriptor to poll while the socket cannot accept more data.
@@ -90,8 +90,8 @@ final class BusLane {
         self.hello = hello
     }
 
-    /// Checks the rate limit for answering the peer's handshake messages (hellos). If an answer is allowed, counts it
-    /// and returns true.
+    /// Whether the rate limit allows this node to answer another handshake message from the peer. Each call that
+    /// returns true counts towards the limit.
     func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
     /// Schedules the next handshake message (hello), with exponential backoff.

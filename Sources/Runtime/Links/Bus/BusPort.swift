@@ -92,9 +92,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// If the peer now has too many connections, this method closes one of the others. If possible, it closes one that
-    /// has carried only handshake messages, because an attacker could have replayed those. Among equal candidates, it
-    /// closes the one that has been silent longest.
+    /// If the peer now has too many connections, this method closes another of the peer's connections. Connections that
+    /// have carried only a handshake are closed first, because an attacker could have replayed the handshake. If there
+    /// are several candidates, the connection that has been silent longest is closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

@@ -37,11 +37,11 @@ final class BusSender {
         let end: MonotonicTime
     }
 
-    /// Executes the queued commands, and sends a limited number of frames to each peer. Returns what to wait for next,
-    /// or nil once the bus is closed.
+    /// Executes the queued commands, and sends a limited number of frames to each peer.
     ///
-    /// - Parameter ready: the descriptors of the sockets that can send again. Note that nanomsg signals this by making
-    ///   the descriptor readable, not writable.
+    /// - Parameter ready: the descriptors of the sockets that can send again. (When a nanomsg socket can send, its
+    ///   descriptor becomes readable, not writable.)
+    /// - Returns: what the caller must wait for before it calls again; nil once the bus is closed.
     func advance(unblocking ready: [Int32]) -> Pause? {
         for lane in lanes.values where ready.contains(lane.pollDescriptor) { lane.unblock() }
         let now = LinkClock.now()
@@ -55,8 +55,8 @@ final class BusSender {
     }
 
     /// Sends the queued frames on the calling thread. Does nothing if the queue also contains other commands, such as a
-    /// connect or a disconnect. Those commands must run on the send thread, because they may block, and because they
-    /// may close a descriptor that the send thread is polling.
+    /// connect or a disconnect. Only the send thread may run those commands: they can block, or close a descriptor that
+    /// the send thread is polling.
     ///
     /// - Returns: false if work is left for the send thread.
     func sendQueuedFrames() -> Bool {

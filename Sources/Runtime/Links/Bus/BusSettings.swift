@@ -28,7 +28,7 @@ package struct BusSettings: Sendable {
     package var helloInterval = Duration.milliseconds(200)
     /// Maximum interval between handshake messages (hellos) to a peer. Default 1 s.
     package var helloIntervalLimit = Duration.seconds(1)
-    /// How many handshake messages (hellos) from one peer are answered in a burst. Default 8.
+    /// How many handshake messages (hellos) this node answers if one peer sends many at once. Default 8.
     package var answerBurst = 8
     /// How many handshake messages (hellos) from one peer are answered per second. Default 10.
     package var answerRate = 10

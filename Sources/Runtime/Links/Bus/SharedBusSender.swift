@@ -2,9 +2,10 @@ import Glibc
 import Model
 import Synchronization
 
-/// Runs the ``BusSender`` on the send thread. While the send thread sleeps, other threads can use the sender directly.
+/// Shares one ``BusSender`` between threads. Normally the send thread runs the sender. While that thread sleeps,
+/// another thread can run the sender itself.
 ///
-/// This is faster, because waking the send thread costs more than encrypting and sending a small frame.
+/// For a small frame, encrypting and sending it directly is faster than waking the send thread.
 final class SharedBusSender: Sendable {
     private let bus: BusCore
     private let sender: Mutex<BusSender>

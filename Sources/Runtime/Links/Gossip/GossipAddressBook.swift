@@ -2,8 +2,8 @@ import Model
 
 /// Resolves and caches addresses. Names are looked up in the background.
 ///
-/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. So the node sends
-/// each handshake message to every address of the name. It looks up the name again for each handshake message.
+/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. So before each
+/// handshake message, the node looks up the name again, and then sends the message to every address that it finds.
 final class GossipAddressBook {
     private struct Entry {
         /// The addresses in the resolver's order; empty if the name was unknown.
@@ -48,8 +48,10 @@ final class GossipAddressBook {
         return []
     }
 
-    /// Caches the result of a name lookup. If a handshake was waiting for this lookup, returns the addresses to
-    /// contact. Otherwise returns an empty array.
+    /// Caches the addresses that a lookup of a peer's host name has found.
+    ///
+    /// - Returns: the peer's addresses if a handshake with that peer was waiting for the lookup; otherwise an empty
+    ///   array.
     func resolved(_ hostPort: HostPort, to found: [GossipAddress], at now: MonotonicTime) -> [GossipAddress] {
         // If a name is temporarily unknown, keep its last addresses and look it up again soon.
         let addresses = found.isEmpty ? entries[hostPort]?.addresses ?? [] : found

@@ -34,10 +34,11 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// The counter for the first packet of the next session. It is higher than all counters of past sessions.
+    /// The number that a new session gives to its first packet. It is higher than all packet numbers that closed
+    /// sessions have used.
     ///
-    /// Encryption must never use the same counter twice with one key. An evicted session may reopen with the same key,
-    /// so its counter cannot restart at 1.
+    /// Two packets with the same number must never be encrypted with the same key. A closed session can be reopened
+    /// with the same key, so its packet numbers cannot start at 1 again.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     /// The earliest time at which the next `.refused` event may be reported.
@@ -55,8 +56,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Normally, the handshake checks that the peer's largest client message fits into a frame. Gossip carries no
-        // client messages, so `frameLimit: .max` turns that check off.
+        // Turn off the handshake's check that the peer's largest client message fits into a frame (`frameLimit: .max`).
+        // Gossip carries no client messages.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(
@@ -103,8 +104,8 @@ final class GossipLoop {
             send(sessions.hello(to: nil, firstCounter: freshCounter), to: address)
             return counters.drop(.noSession)
         }
-        // The peer is not answering. It may have lost its session or missed the last step of the handshake, so repeat
-        // the handshake.
+        // Repeat the handshake if the peer has stopped answering. The peer may have lost the session, or missed the
+        // last step of the previous handshake.
         if peer.silentPackets >= core.settings.silentPacketLimit {
             send(sessions.hello(to: end, firstCounter: peer.sealer.nextCounter), to: address)
         } else {
@@ -201,10 +202,10 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Reports `.met` again for an existing session. The membership protocol may have declared the peer dead during an
-    /// outage, and this event tells it that the peer is reachable.
+    /// Tells the membership protocol again that a peer is reachable, by sending it the event `.met`. The peer already
+    /// has a session, but the protocol may have declared the peer dead during an outage.
     ///
-    /// The reports are rate-limited, because an attacker could trigger them by replaying a handshake message.
+    /// These events are rate-limited, because an attacker could trigger them by replaying a handshake message.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

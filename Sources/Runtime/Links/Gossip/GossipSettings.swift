@@ -17,10 +17,10 @@ package struct GossipSettings: Sendable {
     package var answerRate = 200
     /// Minimum interval between two reports of a refused handshake. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// How many packets a peer may leave unanswered. After that, the socket sends a handshake message along with every
-    /// packet to this peer. Default 4.
+    /// Once a peer has left this many packets unanswered, the socket sends a handshake message along with every packet
+    /// to that peer. Default 4.
     package var silentPacketLimit = 4
-    /// How long the addresses of a name are cached. Default 30 s.
+    /// How long the result of a host name lookup is cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
     /// How long to wait after a failed name lookup before trying again. Default 1 s.
     package var failedNameLifetime = Duration.seconds(1)

@@ -30,8 +30,9 @@ package final class GossipSocket: Sendable {
         core.post(.hello(hostPort), bytes: 0)
     }
 
-    /// Sends a packet to a node. `boot` identifies the node's process, and changes when the node restarts. If there is
-    /// no session with that process, this drops the packet and starts a handshake.
+    /// Sends a packet to a node. If there is no session with the node yet, drops the packet and starts a handshake.
+    ///
+    /// - Parameter boot: identifies the node's process. A restarted node has a new `boot` and needs a new session.
     package func send(_ packet: [UInt8], to node: NodeID, boot: Boot, at hostPort: HostPort) {
         guard packet.count <= core.settings.packetLimit else {
             return core.state.withLock { $0.counters.drop(.oversized) }

@@ -26,8 +26,8 @@ package func hkdfSHA256(key: [UInt8], salt: [UInt8], info: [UInt8], count: Int) 
 package enum LinkChannel: UInt8, Sendable {
     /// The nanomsg bus. Frames arrive in order, so their counters must increase.
     case bus = 1
-    /// The UDP socket of the membership protocol. Packets can arrive out of order, so the receiver accepts any unseen
-    /// counter within a sliding window.
+    /// The UDP socket of the membership protocol. Each packet carries a counter. Packets can arrive out of order, so
+    /// the receiver accepts any recent counter value that it has not seen before.
     case gossip = 2
 }
 

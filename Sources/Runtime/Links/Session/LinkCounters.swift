@@ -3,7 +3,7 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     /// A data frame or packet failed authentication. It may be forged or damaged. It may also be encrypted with a
     /// session key from before this node restarted.
     case forged
-    /// Too short for its header and tag.
+    /// The frame is too short to hold a header and an authentication tag.
     case truncated
     /// The counter was used before, or is too old.
     case replayed
@@ -23,8 +23,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// The data came from a peer process that has no session with this node. This happens after either side restarts.
     case staleBoot
-    /// A handshake message arrived late or was replayed. A peer shows that its message is fresh by echoing a value from
-    /// this node. Here the echoed value is out of date, because this node has restarted or a session has ended.
+    /// A handshake message arrived late or was replayed. To show that its message is new, a peer repeats a value that
+    /// it received from this node. That value becomes invalid when this node restarts or a session ends.
     case staleEcho
     /// A handshake was refused, because the peer allows messages that are too large for this node to receive.
     case limitMismatch

@@ -1,12 +1,12 @@
 import Model
 
-/// A handshake message (hello). It identifies the sender, carries a challenge for the peer, and answers the peer's last
-/// challenge.
+/// A handshake message (hello). It identifies the sender, carries a challenge for the peer, and answers the peer's most
+/// recent challenge.
 ///
 /// All hellos are padded to the same length, so a reply is never larger than its request.
 ///
-/// Receivers ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added
-/// in this way. Older builds send zero for that field, and check only `versions.lowest`.
+/// Receivers ignore the padding, so a later version can use it for new fields. The field `versions.highest` was added
+/// in this way. Builds that predate that field send zero in its place, and check only `versions.lowest`.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1
@@ -31,8 +31,8 @@ package struct LinkHello: Equatable, Sendable {
 
     /// The sender's node and process.
     package var sender: LinkEnd
-    /// A challenge that the receiver must send back in its `echo`. The value changes whenever a session between the two
-    /// nodes opens or ends, so an attacker cannot replay an old answer.
+    /// A challenge. The receiver must copy it into the `echo` field of its reply. The sender changes the challenge
+    /// whenever a session between the two nodes opens or ends, so an attacker cannot reuse an old reply.
     package var ticket: UInt64
     /// The answer to the peer's last challenge. It is nil in the first message of a handshake.
     package var echo: Echo?

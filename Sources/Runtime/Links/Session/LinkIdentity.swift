@@ -32,7 +32,7 @@ package struct LinkIdentity: Sendable {
         self.versions = versions
     }
 
-    /// Identifies this side of a session with a peer: the node's id, and the id of its current process.
+    /// The node's id together with the id of its current process. Peers identify this node by that pair.
     package var end: LinkEnd { LinkEnd(node: node, boot: boot) }
 }
 

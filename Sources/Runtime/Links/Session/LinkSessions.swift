@@ -24,7 +24,8 @@ package struct LinkSessions: Sendable {
         package let boot: Boot
         /// This node's challenge value. The peer must send it back in a handshake.
         package let ticket: UInt64
-        /// The peer's latest challenge value. This node must send it back in a handshake.
+        /// The latest challenge value that the peer has sent. This node must repeat the value in its own handshake
+        /// message.
         package fileprivate(set) var peerTicket: UInt64
         /// When the peer was last heard from, as a value of the logical `clock`. The session with the lowest value is
         /// evicted first.
@@ -35,8 +36,8 @@ package struct LinkSessions: Sendable {
     package struct Outcome: Equatable, Sendable {
         /// Whether the handshake message opened a session.
         package var opened = false
-        /// Whether the handshake message confirms an existing session. This is true only if the message contains the id
-        /// of this node's current process.
+        /// Whether the handshake message confirms a session that is already open. A message counts as a confirmation
+        /// only if it echoes this node's current process id (`Boot`).
         package var confirmed = false
         /// The session that was ended to make room for the new one, if any. It may be an older session with the same
         /// node, or a session with another node.
@@ -61,8 +62,9 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. If only one session is allowed, this
-    /// node also refuses a peer that claims to have this node's id.
+    /// The maximum number of sessions with one peer. The bus uses a limit of 1, and gossip uses 2.
+    ///
+    /// A limit of 1 has a second effect: this node refuses any peer that claims to have this node's id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -94,8 +96,8 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// Creates the first message of a handshake. If a session with the peer already exists, the message also repeats
-    /// the challenge value from the peer's last handshake message.
+    /// Creates the first message of a handshake. If a session with the peer already exists, the message also answers
+    /// the peer's last challenge (``LinkHello/Echo``).
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -168,9 +170,11 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// Returns the ticket (challenge value) that a peer must send back in a handshake. If this node has a session with
-    /// the peer, that session's ticket is used. On the bus, this applies even if the peer has restarted since the
-    /// session began.
+    /// Returns the ticket (challenge value) that a peer must send back in a handshake. This is the ticket of the
+    /// session with the peer, or the default ticket if there is no session.
+    ///
+    /// The bus keeps only one session per peer. So on the bus, a peer that has restarted gets the ticket of its old
+    /// session.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -205,9 +209,8 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // A replay of the old handshake must fail. `forget` ensures this by changing `defaultTicket`, but that is
-            // not needed here. The handshake used the old session's own ticket, which becomes invalid when the session
-            // is removed.
+            // Unlike `forget`, this code can leave `defaultTicket` unchanged. The new session replaces the old one at
+            // once and has a new ticket. So nobody can replay the old session's handshake.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -56,11 +56,11 @@ struct ColumnFinder {
         Set(reference.tables.compactMap { indexes[$0] }).sorted()
     }
 
-    /// Declares the referenced field as a column of each topic that has the field. Returns false if the field was not
-    /// found.
+    /// Turns the message field that `reference` names into a column, in each topic that has the field. Returns false if
+    /// the field was not found.
     ///
-    /// - Parameter isMissing: whether SQLite has reported "no such column" for the name. If so, the query does not
-    ///   define the name as an alias, and the name must refer to a message field.
+    /// - Parameter isMissing: whether SQLite has reported "no such column" for this name. That report rules out an
+    ///   alias, so the name must mean a message field.
     private mutating func add(_ reference: SQLStatement.Reference, isMissing: Bool) throws(QueryStop) -> Bool {
         let owners = owners(of: reference)
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
@@ -87,8 +87,8 @@ struct ColumnFinder {
             return count + possible.count == owners.count
         }
         if count > 0 { return true }
-        // If the name could also be an alias or a subquery's column, treat it as a message field only after SQLite has
-        // reported it as missing.
+        // The name in the query might refer to an alias or to a column of a subquery. If so, let SQLite look for it
+        // first. Treat the name as a message field only if SQLite finds no such column.
         guard let first = possible.first, isMissing || !reference.mayBeOther else { return false }
         try add(first.column, first.name, to: first.owner)
         return true
@@ -107,17 +107,18 @@ struct ColumnFinder {
         }
     }
 
-    /// Handles a column name that SQLite does not know. Searches all messages for a field with that name. Throws if the
-    /// query must be refused because there is no such field.
+    /// Called when SQLite reports an unknown column. Searches all messages for a field with that name, and adds the
+    /// field as a column. Throws if the name turns out to be a mistake in the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
-        // Match the end of the name, because SQLite may add the table, as in `orders.total`. Compare bytes: `hasSuffix`
-        // compares characters, which takes quadratic time on input such as many flag emojis in a row.
+        // Match the end of the name, because SQLite may put the table's name in front, as in `orders.total`. Compare
+        // bytes instead of calling `hasSuffix`, which takes quadratic time on some input, such as a long row of flag
+        // emojis.
         let backwards = ("." + name).utf8.reversed()
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
-        // Search for the other missing names in the same scan. Leave out names that could be aliases or columns of a
-        // subquery.
+        // One scan can look for several fields, so include the other missing names. Skip names that might not be fields
+        // at all, but aliases or columns of a subquery.
         let names = missing.filter { $0 == wanted || !$0.mayBeOther }
         missing.removeAll { names.contains($0) }
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {
@@ -130,8 +131,8 @@ struct ColumnFinder {
                 if try !tables[owner].fields(ofNewest: TopicTable.sample).has(reference.path) { owners.append(owner) }
             }
             let nearest = try nearest(to: reference.path, in: owners)
-            // A live query may use a field that no message has yet, because future messages may have it. But if a known
-            // field has a similar name, assume a mistake and refuse the query.
+            // No message has this field. Refuse the query, unless it is live: a future message may have the field.
+            // Refuse even a live query if a known field has a similar name, because that suggests a typo.
             guard nearest == nil, query.isLive else {
                 throw .refusal(.queryWrong(try refusal(reference.path, owners, nearest)))
             }

@@ -17,7 +17,8 @@ struct LookupIndex {
         var scan = TopicScan(table)
         var hashes: [Int?] = []
         while let row = try scan.next() {
-            // `reserveLookup` enforces a memory limit, which also keeps the number of rows within `Int32`.
+            // `reserveLookup` enforces a memory limit. That limit also keeps row indexes small enough to be stored as
+            // `Int32` below.
             try table.reserveLookup(Self.overhead + row.payload.count + (row.key?.count ?? 0))
             var parsed: JSONView??
             hashes.append(

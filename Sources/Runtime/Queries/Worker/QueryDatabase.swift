@@ -65,8 +65,8 @@ final class QueryDatabase {
         case SQLITE_SELECT, SQLITE_RECURSIVE: return true
         case SQLITE_READ:
             let table = first.map { String(cString: $0) } ?? ""
-            // If the column name (`second`) is empty, SQLite only wants to count rows. Allow this without checking the
-            // table name, because the name may be an alias.
+            // An empty column name (`second`) means that SQLite only wants to count rows. Always allow that. The table
+            // name cannot be checked in this case, because SQLite may pass an alias instead of the real name.
             if second.map({ $0.pointee == 0 }) ?? true { return true }
             let isTopic = schema.map { String(cString: $0) } == "temp" && !table.hasPrefix("sqlite_")
             if isTopic || table == "json_each" || table == "json_tree" { return true }

@@ -1,12 +1,13 @@
 import CSQLite
 import Glibc
 
-/// The functions that queries can call, including replacements for some of SQLite's.
+/// The functions that queries can call. Some are built into SQLite, and others are Roost's replacements.
 ///
-/// A query cannot pause inside one of SQLite's built-in functions, so only those that run in linear time are allowed.
+/// Roost cannot interrupt a query while it is inside a built-in function. So a built-in function is allowed only if it
+/// runs in linear time.
 ///
-/// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for texts of a megabyte.
-///   Roost replaces them with interruptible versions that give the same results.
+/// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for a text of one megabyte.
+///   Roost replaces them with versions that give the same results but can be interrupted.
 /// - `json_patch` also takes quadratic time, and is not available.
 /// - `json_set` and `json_insert` are not available, because they overflow the stack for long paths.
 /// - Functions of newer SQLite versions are not available until their running time has been measured.
@@ -58,7 +59,8 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Reports the work done so far, so that a long function call can pause and let other queries run.
+    /// Adds `work` to the query's progress counter. Long SQL functions call this regularly, so that the query can pause
+    /// and let other queries run.
     private static func step(_ context: OpaquePointer?, _ work: Int) {
         Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef {
             $0.progress.step(work)

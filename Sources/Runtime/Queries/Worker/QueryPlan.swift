@@ -89,8 +89,8 @@ final class QueryPlan {
     /// added and the statement is prepared again.
     private static let attempts = 64
 
-    /// Creates a database for the statement. If SQLite reports an unknown column, this method looks for the column in
-    /// the topics and tries again.
+    /// Creates a database for the statement. If SQLite reports an unknown column, this method searches the topics'
+    /// messages for a field with that name, and then tries again.
     private static func database(
         _ tables: [TopicTable], _ finder: inout ColumnFinder, _ text: String, progress: QueryProgress,
         settings: QuerySettings
@@ -117,8 +117,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The top-level field names of the messages in earlier columns. (With `SELECT *`, a column can hold a whole
-        /// message.)
+        /// With `SELECT *`, a column can hold a whole message. This set collects the top-level field names from such
+        /// columns as the loop visits them.
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -127,9 +127,9 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Remember this message's field names. In a join, a later message in the row may use the same
-                    // names, and its fields must then be renamed. A row with only two columns (key and message) has no
-                    // later message.
+                    // In a join, one row can contain several messages whose fields have the same names. Remember this
+                    // message's field names, so that the later messages can rename their fields. Skip this if the row
+                    // has only two columns: one key and one message.
                     if names.count > 2 {
                         let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
                         for key in found { keys.insert(Array(key.utf8)) }
@@ -157,8 +157,9 @@ final class QueryPlan {
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, one column can mix values from several topics, so the original type is
-        // unknown. Restore the type only for the key column and the message column that `*` selects.
+        // In a compound query such as `UNION`, one column can mix values from several topics, so a value's original
+        // type is unknown. The exceptions are the two columns that `*` selects: the message and its key. In a compound
+        // query, restore the type only for those two.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -159,12 +159,12 @@ struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The column has contained the number 0 or 1. Sorting turns booleans into 0 and 1 too, so the two types cannot be
-    /// told apart afterwards.
+    /// The column has contained the number 0 or 1. After sorting, these numbers cannot be told apart from booleans,
+    /// because SQLite turns booleans into 0 and 1.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
-    /// The column has contained a string that starts with `{` or `[`. After sorting, such a string cannot be told apart
-    /// from an object or an array.
+    /// The column has contained a string that starts with `{` or `[`. When SQLite sorts rows, it turns objects and
+    /// arrays into text, so they look the same as such a string.
     static let similarTexts = ColumnKinds(rawValue: 8)
 
     init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -183,15 +183,15 @@ struct ColumnKinds: OptionSet {
     /// is very slow to compare (quadratic time).
     private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
-    /// Converts a value back to a boolean or to JSON. This is needed because SQLite forgets these two types when it
-    /// sorts rows. Leaves the value unchanged if its original type is uncertain.
+    /// Restores the type of a value that was originally a boolean or JSON. When SQLite sorts rows, it turns booleans
+    /// into integers and JSON into text. If the original type is uncertain, the value is returned unchanged.
     func restored(_ value: QueryValue) -> QueryValue {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
         case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
-            // The text may not be JSON at all, so check it. It could be a string literal from the query: SQLite
-            // sometimes mistakes a literal for a topic's column, for example in `VALUES`.
+            // Check that the text really is JSON. SQLite sometimes reports that a value comes from a topic's column
+            // when it is in fact a string literal in the query, for example in `VALUES`.
             QueryValue.isValidJSON(Array(text.utf8)) ? .json(Array(text.utf8)) : value
         default: value
         }

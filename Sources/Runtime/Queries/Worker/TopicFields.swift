@@ -10,7 +10,7 @@ struct TopicFields {
     enum Finding {
         /// A metadata column, or a field that was found in a message.
         case column(TopicColumn, name: String)
-        /// None of the messages examined so far has a field with this name, but other messages might.
+        /// A field that may exist. It was not found in the messages examined so far, but other messages might have it.
         case possible(TopicColumn, name: String)
         /// The name is ambiguous: it matches several fields that differ only in case.
         case several([String])
@@ -59,9 +59,9 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The statement and the messages may spell a field differently. For example, the statement says `userid`,
-            // but the messages examined so far say `userId`. Look for both spellings. Try `userid` first, because other
-            // messages may have a field with exactly that name.
+            // The statement and the messages may spell a field differently. Suppose that the statement says `userid`,
+            // and all messages examined so far say `userId`. Other messages may still say `userid`. So look for both
+            // spellings, and try the statement's spelling first.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

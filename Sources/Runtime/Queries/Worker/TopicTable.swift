@@ -5,7 +5,7 @@ import Model
 final class TopicTable {
     /// How many recent messages are examined to find out which fields the topic's messages have.
     static let sample = 1_000
-    /// The search for a field starts with this many recent messages, which is usually enough to find it.
+    /// How many recent messages are examined first when a query looks for a field. This many are usually enough.
     private static let smallSample = 16
 
     let name: String
@@ -19,10 +19,11 @@ final class TopicTable {
     private let memory: WorkerMemory
     private let settings: QuerySettings
     private(set) var columns: [Column] = []
-    /// The kinds of values that SQLite received for each column.
+    /// For each column, the types of the values that this table has passed to SQLite.
     private(set) var kinds: [ColumnKinds] = []
     private var known: [Int: TopicFields] = [:]
-    /// Whether reading a message currently counts towards the query's limits.
+    /// Whether the messages that are being read count towards the query's limits. False while the table reads messages
+    /// only to find out which fields they have.
     private(set) var countsMessages = true
     private var indexes: [Int: LookupIndex] = [:]
     private var lookups: [Int: Int] = [:]

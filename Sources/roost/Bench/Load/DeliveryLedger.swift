@@ -21,16 +21,18 @@ struct DeliveryLedger {
     private let plan: LoadPlan
     /// The next expected message number, by subscriber and stream.
     private var expected: [UInt32]
-    /// The messages that a later message has overtaken, and that may still arrive. Holds one set of message numbers for
-    /// each subscriber and stream.
+    /// The numbers of the messages that are overdue: a later message has already arrived. They may still arrive. There
+    /// is one set for each pair of subscriber and stream.
     private var missing: [Int: Set<UInt32>] = [:]
     private var faults = Faults()
 
     /// The number of published messages, by stream.
     private var published: [UInt32]
-    /// One ring buffer for each pair of publisher and topic, indexed by the low bits of the message number. Each entry
-    /// describes one message. `remaining` is the number of subscribers that have not received it. `since` is the time
-    /// for which its publish was scheduled.
+    /// The state of recently published messages. There is one ring buffer for each pair of publisher and topic. The low
+    /// bits of a message's number are its index in the buffer.
+    ///
+    /// `remaining` is the number of subscribers that have not received the message. `since` is when the publisher was
+    /// supposed to send it.
     private var open: [(remaining: Int32, since: UInt64)]
     private let ringBits: Int
 

@@ -100,8 +100,10 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// How long to wait for socket events, in milliseconds. A wait can last 1 ms longer than requested. To publish on
-    /// time at a fixed rate, the client does not wait at all in the last 2 ms before a message is due.
+    /// Returns how long to wait for socket events, in milliseconds.
+    ///
+    /// When the client publishes at a fixed rate, the result is 0 during the last 2 ms before a message is due. A wait
+    /// can last 1 ms longer than requested, which would make the message late.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

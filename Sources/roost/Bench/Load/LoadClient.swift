@@ -15,8 +15,8 @@ struct LoadClient: ~Copyable {
     var poller: Poller
     /// All connections: publishers first, then subscribers.
     var connections: [LoadConnection]
-    /// The connections to retry, and when. Each one either failed to open, or sent its setup requests before the node
-    /// knew the topic.
+    /// The connections to retry, and when to retry them. A connection is retried if it failed to open, or if the node
+    /// did not know its topic yet.
     var postponed: [(due: UInt64, index: Int)] = []
     /// The number of connections that are being opened.
     var openingCount = 0

@@ -36,7 +36,8 @@ struct Poller: ~Copyable {
         try control(EPOLL_CTL_ADD, socket, token: token, writable: writable)
     }
 
-    /// Sets whether to wait for the socket to become writable.
+    /// Changes the events that are reported for a socket. If `writable` is true, the poller also reports when the
+    /// socket has room for more output.
     func change(_ socket: Int32, token: Int, writable: Bool) throws(CommandFailure) {
         try control(EPOLL_CTL_MOD, socket, token: token, writable: writable)
     }

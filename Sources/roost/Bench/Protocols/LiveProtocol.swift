@@ -21,8 +21,8 @@ struct LiveProtocol: LoadProtocol {
                 writer.key("durability")
                 writer.string(durability)
             }
-        // Another connection has created the topics. Wait until the publisher's node knows them. This request is only a
-        // test: it fails until the node knows the topic.
+        // Another connection has created the topics, but this publisher's node may not know them yet. To find out, ask
+        // for each topic's permissions. That request fails until the node knows the topic.
         case .publisher: requests("get-topic-permission", topics)
         }
     }

@@ -1,6 +1,6 @@
 import ArgumentParser
 
-/// `roost bench idle`: connections that subscribe and wait.
+/// `roost bench idle`: opens many connections, subscribes on each, and leaves them idle.
 struct IdleCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "idle",
