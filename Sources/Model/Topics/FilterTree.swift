@@ -1,7 +1,9 @@
 /// A map from topic filters to values that quickly finds all filters that match a topic name.
 ///
 /// A filter without wildcards needs one dictionary lookup. Filters with wildcards are stored in a trie, keyed by topic
-/// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters.
+/// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters. Levels that all
+/// filters of a node share get no nodes of their own (path compression). So the number of nodes depends on the number
+/// of filters, not on their length.
 ///
 /// At each tree node, a search follows two children: one for the name's next level and one for `+`. So each distinct
 /// placement of wildcards can add a path to the search: with the filters `a/+/c` and `+/b/c`, a search for `a/b/c`
@@ -20,6 +22,9 @@ package struct FilterTree<Value> {
 
     /// All filters, sorted.
     package var filters: [TopicFilter] { (exact.keys.map { TopicFilter($0) } + root.allFilters).sorted() }
+
+    /// How many filters and child nodes fit into the memory that the trie has allocated. It visits every node.
+    package var wildcardCapacity: Int { root.capacity }
 
     /// The value of a filter.
     package subscript(filter: TopicFilter) -> Value? {
@@ -73,7 +78,11 @@ package struct FilterTree<Value> {
     }
 
     /// A tree node. It groups the filters that start with the same levels.
+    ///
+    /// The `start` argument of its methods is the number of levels that lead to the node, without ``sharedLevels``.
     fileprivate struct Node {
+        /// The next levels of every filter in this node and below it. The level after them selects the child.
+        var sharedLevels: [TopicLevel] = []
         /// The filters that are stored in this tree node. For example, the node for `a/b` stores the filter `a/b/#`.
         ///
         /// A node without children also stores longer filters, such as `a/b/+/d`. Once it holds more than `bucketSize`
@@ -85,6 +94,8 @@ package struct FilterTree<Value> {
 
         var allFilters: [TopicFilter] { filters.keys + children.values.flatMap(\.allFilters) }
 
+        var capacity: Int { children.values.reduce(filters.capacity + children.capacity) { $0 + $1.capacity } }
+
         /// Returns the filter's level at `depth`, which selects the child node to visit next. Returns nil if the filter
         /// belongs in the current node: either it has no more levels, or only `#` remains.
         private static func next(of filter: TopicFilter, at depth: Int) -> TopicLevel? {
@@ -92,14 +103,18 @@ package struct FilterTree<Value> {
             return filter.levels[depth]
         }
 
-        func value(of filter: TopicFilter, at depth: Int) -> Value? {
+        func value(of filter: TopicFilter, at start: Int) -> Value? {
             if let value = filters[filter] { return value }
+            let depth = start + sharedLevels.count
             guard !children.isEmpty, let level = Self.next(of: filter, at: depth) else { return nil }
             return children[level]?.value(of: filter, at: depth + 1)
         }
 
         /// Sets a value. Returns whether the filter is new.
-        mutating func update(_ value: Value, of filter: TopicFilter, at depth: Int) -> Bool {
+        mutating func update(_ value: Value, of filter: TopicFilter, at start: Int) -> Bool {
+            let common = Self.commonCount(of: sharedLevels[...], and: filter, at: start)
+            if common < sharedLevels.count { branch(after: common) }
+            let depth = start + common
             let level = Self.next(of: filter, at: depth)
             if let level, !children.isEmpty {
                 return children[level, default: Node()].update(value, of: filter, at: depth + 1)
@@ -109,27 +124,74 @@ package struct FilterTree<Value> {
             return isNew
         }
 
+        /// How many of the first `levels` equal the filter's levels from `depth` on. A `#` never counts.
+        private static func commonCount(
+            of levels: ArraySlice<TopicLevel>, and filter: TopicFilter, at depth: Int
+        ) -> Int {
+            var count = 0
+            for level in levels {
+                guard level == next(of: filter, at: depth + count) else { break }
+                count += 1
+            }
+            return count
+        }
+
+        /// Keeps the first `count` shared levels, and moves the rest of this node into a new child.
+        private mutating func branch(after count: Int) {
+            let child = Node(sharedLevels: Array(sharedLevels[(count + 1)...]), filters: filters, children: children)
+            self = Node(sharedLevels: Array(sharedLevels[..<count]), children: [sharedLevels[count]: child])
+        }
+
+        /// Moves the filters into children, at the first level from `depth` on at which they differ.
         private mutating func split(at depth: Int) {
-            for (filter, value) in filters {
-                guard let level = Self.next(of: filter, at: depth) else { continue }
-                filters[filter] = nil
-                _ = children[level, default: Node()].update(value, of: filter, at: depth + 1)
+            let stored = filters
+            var common = stored.keys.first?.levels.dropFirst(depth) ?? []
+            for filter in stored.keys { common = common.prefix(Self.commonCount(of: common, and: filter, at: depth)) }
+            sharedLevels += common
+            let fork = depth + common.count
+            filters = [:]
+            for (filter, value) in stored {
+                if let level = Self.next(of: filter, at: fork) {
+                    _ = children[level, default: Node()].update(value, of: filter, at: fork + 1)
+                } else {
+                    filters[filter] = value
+                }
             }
         }
 
         /// Removes a filter. Returns whether it existed.
-        mutating func remove(_ filter: TopicFilter, at depth: Int) -> Bool {
-            if filters.removeValue(forKey: filter) != nil { return true }
-            guard !children.isEmpty, let level = Self.next(of: filter, at: depth),
-                children[level]?.remove(filter, at: depth + 1) == true
-            else { return false }
-            if children[level]?.isEmpty == true { children[level] = nil }
+        mutating func remove(_ filter: TopicFilter, at start: Int) -> Bool {
+            if filters.removeValue(forKey: filter) == nil {
+                let depth = start + sharedLevels.count
+                guard !children.isEmpty, let level = Self.next(of: filter, at: depth),
+                    children[level]?.remove(filter, at: depth + 1) == true
+                else { return false }
+                if children[level]?.isEmpty == true { children[level] = nil }
+            }
+            compact()
             return true
         }
 
+        /// Frees the memory that a removal has left unused. A node that holds only one child merges with that child.
+        private mutating func compact() {
+            if filters.isEmpty, children.count == 1, let (level, child) = children.first {
+                let levels = sharedLevels + [level] + child.sharedLevels
+                self = child
+                sharedLevels = levels
+            }
+            if isEmpty { sharedLevels = [] }
+            filters.shrinkIfSparse()
+            children.shrinkIfSparse()
+        }
+
         func hasMatch(
-            _ levels: [TopicLevel], isSystem: Bool, at depth: Int, where isWanted: (TopicFilter, Value) -> Bool
+            _ levels: [TopicLevel], isSystem: Bool, at start: Int, where isWanted: (TopicFilter, Value) -> Bool
         ) -> Bool {
+            var depth = start
+            for level in sharedLevels {
+                guard depth < levels.count, level == .one || level == levels[depth] else { return false }
+                depth += 1
+            }
             for (filter, value) in filters where filter.covers(levels, isSystem: isSystem) {
                 if isWanted(filter, value) { return true }
             }
@@ -139,6 +201,14 @@ package struct FilterTree<Value> {
             }
             return children[.one]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, where: isWanted) == true
         }
+    }
+}
+
+extension Dictionary {
+    /// Moves the entries to smaller storage if most of it is unused. A dictionary never does this by itself.
+    fileprivate mutating func shrinkIfSparse() {
+        guard capacity > 4 * (count + 1) else { return }
+        self = Dictionary(uniqueKeysWithValues: map { ($0.key, $0.value) })
     }
 }
 
