@@ -96,6 +96,17 @@ struct WildcardCostTests {
         #expect(subscribe([deep[16]], from: second, on: bench).isEmpty)
     }
 
+    @Test("in memory grows with their levels")
+    func memoryOfLevels() throws {
+        let sizes = try [1, 240].map { (levels: Int) -> Int in
+            let bench = Bench()
+            let client = bench.open(0)
+            subscribe([filter("a" + String(repeating: "/", count: levels) + "#")], from: client, on: bench)
+            return try #require(bench.shard.memory(of: client, branches: [])).bytes
+        }
+        #expect(sizes[1] - sizes[0] >= 240 * 8)
+    }
+
     @Test("is limited by the number of a user's connections that have many shapes")
     func extraShapes() {
         let bench = Bench()

@@ -22,6 +22,9 @@ struct ConsumerSubscriptions {
 
     var count: Int { all.count }
 
+    /// The approximate memory of the subscriptions in bytes.
+    var byteCount: Int { count * 512 + wildcards.extraBytes }
+
     var ids: some Collection<ID> { all.keys }
 
     var hasExactlyOnce: Bool { exactlyOnceCount > 0 }

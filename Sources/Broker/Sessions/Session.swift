@@ -61,14 +61,14 @@ package struct Session {
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
     /// The approximate memory of the session in bytes. The estimate counts:
-    /// - 1 KiB for each subscription
+    /// - 1 KiB for each subscription, and more for a wildcard with many levels
     /// - 256 bytes for each topic that the session receives messages from
     /// - 128 bytes for each start position
     /// - 512 bytes for each unanswered request, plus the request's data
     var byteCount: Int {
         let ofSubscriptions = (subscriptions.count + tasks.count) * 1_024 + selectors.size + pendingCursorEntries * 64
         let ofRequests = pendingCount * 512 + pendingStarts * 128 + pendingBytes
-        return MemoryLayout<Session>.stride + ofSubscriptions + feeds.count * 256 + ofRequests
+        return MemoryLayout<Session>.stride + ofSubscriptions + wildcards.extraBytes + feeds.count * 256 + ofRequests
     }
 
     /// The memory held by the session's pending requests, in bytes. It is limited by

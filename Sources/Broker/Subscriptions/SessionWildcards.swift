@@ -24,6 +24,8 @@ struct SessionWildcards {
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
     private var owner = ""
+    /// The approximate memory that filters with many levels need in addition to that of an ordinary subscription.
+    private(set) var extraBytes = 0
 
     var isEmpty: Bool { shapes.isEmpty }
 
@@ -63,6 +65,7 @@ struct SessionWildcards {
     mutating func insert(_ filter: TopicFilter) {
         filters[filter] = ()
         let shape = Self.shape(of: filter)
+        extraBytes += Self.extraBytes(for: shape)
         if shapes[shape] == nil { levelCount += Self.levels(in: shape) }
         shapes[shape, default: 0] += 1
     }
@@ -71,6 +74,7 @@ struct SessionWildcards {
     mutating func remove(_ filter: TopicFilter) {
         filters[filter] = nil
         let shape = Self.shape(of: filter)
+        extraBytes -= Self.extraBytes(for: shape)
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
         if shapes[shape] == nil { levelCount -= Self.levels(in: shape) }
         if isEmpty { filters = Self.noFilters }
@@ -95,6 +99,10 @@ struct SessionWildcards {
         remove(filter)
         if shapes.count < before { quotas.remove(Self.shape(of: filter), besides: shapes.count, for: owner) }
     }
+
+    /// A level takes 8 bytes in the filter, and up to 8 in each of the three filter trees that hold it. The estimate
+    /// for an ordinary subscription covers the first 8 levels.
+    private static func extraBytes(for shape: String) -> Int { max(0, levels(in: shape) - 8) * 32 }
 
     static func levels(in shape: String) -> Int { 1 + shape.utf8.count(where: { $0 == UInt8(ascii: "/") }) }
 
