@@ -35,7 +35,8 @@ final class CommandGate {
         return createTopicsOnFirstUse(by: request.command, sessionIndex, &turn)
     }
 
-    private func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
+    /// Whether the command depends on records that this event loop has not processed yet.
+    func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
         guard deliverer.isBehind else { return false }
         if context.topics.deliveredThrough < arrival, command.prerequisite == .allRecords { return true }
         guard context.hasUnappliedTopicChange else { return false }

@@ -54,6 +54,12 @@ extension Shard {
         return count
     }
 
+    /// Whether the shard may have to deliver all its records to run this command without postponing it. Such a delivery
+    /// ignores ``holdRecords(after:)``.
+    package func mayDeliverAll(for command: Command, arrival: UInt64) -> Bool {
+        gate.lacksRecords(for: command, arrival: arrival) || mayChangeTopic(command)
+    }
+
     /// Whether a command may create, change or delete a topic. Some topics are created on first use.
     private func mayChangeTopic(_ command: Command) -> Bool {
         switch command {

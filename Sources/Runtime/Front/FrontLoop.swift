@@ -198,6 +198,11 @@ package final class FrontLoop {
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
+        if !waitingInputs.isEmpty,
+            requests.contains(where: { shard.mayDeliverAll(for: $0.request.command, arrival: arrival) })
+        {
+            runAllWaitingInputs()
+        }
         shard.execute(requests, arrival: arrival, at: settings.clock(), into: &effects)
         // If the requests published messages, deliver them without waiting for a wakeup.
         if isDeliveryUnderway { executeEffects() } else { deliver() }
@@ -306,6 +311,21 @@ package final class FrontLoop {
         return true
     }
 
+    /// Runs the oldest waiting input, or delivers a step of the records that it needs. Returns false if neither is
+    /// possible now.
+    private func advanceWaitingInputs() -> Bool {
+        shard.holdRecords(after: waitingInputs.nextSequence)
+        if runWaitingInput() { return true }
+        return !shard.isDeliveryHeld && shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
+    }
+
+    /// Runs the waiting inputs without a pause. Their effects are only queued, as in ``catchUpIfPolling()``.
+    private func runAllWaitingInputs() {
+        let wasExecuting = exchange(&isExecuting, with: true)
+        while !waitingInputs.isEmpty, advanceWaitingInputs() {}
+        isExecuting = wasExecuting
+    }
+
     private func scheduleDelivery(afterPause: Bool) {
         guard !isDeliveryDue else { return }
         isDeliveryDue = true
@@ -337,12 +357,7 @@ package final class FrontLoop {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
         waitingInputs.append(needing: sequence, bytes: bytes, input)
         shard.holdRecords(after: waitingInputs.nextSequence)
-        while waitingInputs.isFull {
-            if runWaitingInput() { continue }
-            guard !shard.isDeliveryHeld, shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
-            else { break }
-            executeEffects()
-        }
+        while waitingInputs.isFull, advanceWaitingInputs() { executeEffects() }
         if !isDeliveryDue { deliver() }
     }
 
