@@ -226,9 +226,9 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Returns the reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role. Only
-    /// the topic's permission mask and the token's `topics` claim must allow publishing. This is safe because only
-    /// admins can create system topics.
+    /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role. It
+    /// is enough that the topic's permission mask and the token's `topics` claim both allow publishing. This is safe
+    /// because only admins can create system topics.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {

@@ -76,7 +76,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// The subscriber gets these events and the member list even if the topic has more members than
-    /// ``ShardSettings/PresenceSettings/listedMembers``.
+    /// The subscriber gets these events however many members the topic has. Its member list is limited by
+    /// ``ShardSettings/PresenceSettings/listedMembersOfUsers``, instead of the lower `listedMembers`.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

@@ -120,7 +120,8 @@ package struct QueueGroups {
         dispatch(key, &topics, &turn)
     }
 
-    /// Starts a group without acknowledgements. It receives messages from now on.
+    /// Starts a group whose members do not acknowledge messages. Such a group has no stored position, so it gets only
+    /// the messages that are published from now on.
     private mutating func startWithoutRecord(_ key: GroupKey, _ topics: Topics) {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(

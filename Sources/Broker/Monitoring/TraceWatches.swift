@@ -356,7 +356,8 @@ package struct TraceWatches {
         }
     }
 
-    /// Reports whether this loop's subscribers will get a message. Call this before the message is delivered.
+    /// Emits trace events for a message. For each traced subscriber on this loop, an event says whether the subscriber
+    /// will get the message. Call this before the message is delivered.
     mutating func trace(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ loop: LoopView, _ turn: inout Turn
     ) {

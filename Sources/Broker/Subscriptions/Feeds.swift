@@ -75,14 +75,14 @@ package final class Feeds {
         }
     }
 
-    /// Converts a cursor to the form that is sent to the client.
+    /// Returns the cursor to send to the client, with summary entries added where possible.
     ///
-    /// Each restart of a node creates a new partition, which makes cursors grow. If the client has read all of a node's
-    /// old partitions, one *summary entry* can replace them.
+    /// A cursor has one offset for each partition, and each restart of a node adds a partition. If the client has read
+    /// all of a node's old partitions, one *summary entry* can replace their offsets.
     ///
-    /// Older clients do not understand summary entries. So by default, the result has both the summary entry and the
-    /// old partitions. The old partitions are left out only if the client also left them out of its own `since` cursor,
-    /// and sent a summary entry instead.
+    /// Older clients do not understand summary entries, so the result normally keeps the offsets too. A newer client
+    /// identifies itself through its `since` cursor, which has summary entries in place of the offsets. For such a
+    /// client, the result leaves those offsets out.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = context.topics[topic]

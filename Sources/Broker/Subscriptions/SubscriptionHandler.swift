@@ -187,9 +187,9 @@ final class SubscriptionHandler {
     /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
     ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A grant gives a subscriber extra rights on the topic. The fast path could lose a grant: `deliverThroughHeads`
-        // below can end an earlier subscription to the same topic, which removes the grant. So subscriptions with a
-        // grant use the normal setup, which keeps the grant by storing the task.
+        // A subscription with a grant (extra rights on the topic) needs the normal setup. `deliverThroughHeads` below
+        // can end an earlier subscription to the same topic. The session then loses its grant, unless it has a stored
+        // `SubscribeTask` for that topic. Only the normal setup stores one.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }

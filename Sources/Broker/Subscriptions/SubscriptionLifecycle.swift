@@ -169,8 +169,9 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // On another node, the client may have seen rows that this node has not received yet. Move the cursor back
-            // to this node's latest offsets, so that the client gets those rows when they arrive here.
+            // The client may have seen version 2 of a row on another node, while this node has only version 1. This
+            // node may now send version 1, which replaces the client's copy. So the client needs version 2 again when
+            // it arrives here. Move the cursor back to this node's latest offsets, or version 2 would be skipped.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(

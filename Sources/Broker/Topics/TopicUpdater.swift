@@ -44,9 +44,9 @@ final class TopicUpdater {
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         subscriptionLifecycle.joinWaiting(topic, &turn)
-        // Clients can join a topic's presence before the topic exists. Some of them may have left since, or may have
-        // been removed because they may not read the new topic. Announce these departures now, regardless of the rate
-        // limit. Otherwise the new topic's owner could see the presence state of those clients.
+        // Clients can join a topic's presence before the topic exists. Some have left since, and those without read
+        // access to the new topic have been removed. Announce these departures now, regardless of the rate limit.
+        // Otherwise the new topic's owner could see the presence state of those clients.
         presence.announceDepartures(from: definition.name, &turn)
     }
 

@@ -51,7 +51,8 @@ extension Replication {
         flush(in: &turn)
     }
 
-    /// Passes recovered records to the log, reports finished requests, and sends the next ones.
+    /// Continues the repair of this node's log. Gives the log the records that peers have sent, and tells it which
+    /// repairs have ended. Then asks the peers for more of the missing records.
     mutating func advanceRepairs(in turn: inout ReplicationTurn) {
         guard !repairs.isEmpty else { return }
         let recovered = repairs.drainRecovered()

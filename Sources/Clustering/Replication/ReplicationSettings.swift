@@ -59,13 +59,12 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of requests for records (pulls) that this node queues for one peer. The node ignores further
     /// requests, and the peer repeats them later.
     package let maximumWaitingPulls = 256
-    /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
+    /// The maximum length of the queue of control items for one peer. Control items are, for example, requests and
+    /// confirmations.
     ///
-    /// While the queue is full:
-    ///
-    /// - This node sends the peer no new requests for records.
-    /// - This node cannot confirm changes to the list of filters that the peer subscribes to. If such a change arrives,
-    ///   this node drops its copy of the list. The peer sends the whole list again later.
+    /// While the queue is full, this node sends the peer no new requests for records. It also cannot confirm a change
+    /// to the peer's subscription filters. So if the peer sends such a change, this node forgets all of the peer's
+    /// filters. The peer sends them again later.
     package let maximumControlItems = 1_024
     /// The maximum number of frames on one connection that the receiver has not yet synced.
     ///

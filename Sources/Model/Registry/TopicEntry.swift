@@ -249,8 +249,8 @@ extension TopicEntry.Generation {
         add(other.changes)
     }
 
-    /// Adds `others` to the stored changes of the topic's settings. A change can name the user who owned the topic when
-    /// the change was made. Of all changes that name the same owner, only the one with the highest revision is kept.
+    /// Adds `others` to the stored changes of the topic's settings. Keeps one change for each value of `owner`,
+    /// including nil: the change with the highest revision.
     mutating func add(_ others: [TopicEntry.Settings]) {
         var owners: Set<String?> = []
         changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }

@@ -23,9 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // An ordinary user must not overtake the owner by revoking access many times. The owner's revocation jumps to
-        // the next multiple of `ownerStep`. So a user gets the large `userStep` only until the revision is halfway to
-        // that multiple. The other half takes about 500 billion writes that each add 1.
+        // The owner's revocation jumps to the next multiple of `ownerStep`. A user must not reach that multiple by
+        // revoking access many times, or the user could win against the owner. So from halfway between two multiples, a
+        // user's revocation adds only 1. The user would need about 500 billion more writes to reach the next multiple.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

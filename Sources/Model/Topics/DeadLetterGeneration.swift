@@ -28,8 +28,9 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Converts the generation of a dead-letter topic to a generation of its source topic. The dead letters come from
-    /// the returned generation or an older one.
+    /// Returns the newest generation of the source whose dead letters can be in a dead-letter topic.
+    ///
+    /// - Parameter generation: the generation of the dead-letter topic.
     static func source(of generation: UInt32) -> UInt32 {
         spares.contains(generation) ? (generation - spares.lowerBound) / blockSize : generation
     }

@@ -30,7 +30,7 @@ final class RequestBudget: Sendable {
 }
 
 extension FrontSettings {
-    /// A new rate limit for an HTTP connection; nil if requests are not limited.
+    /// Creates a full request budget for one HTTP connection. Returns nil if no rate limit is configured.
     var requestBudget: RequestBudget? {
         requestsPerSecond.map { RequestBudget(perSecond: $0, burst: requestBurst ?? $0, at: clock().monotonic) }
     }

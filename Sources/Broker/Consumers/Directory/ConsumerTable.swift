@@ -19,7 +19,7 @@ struct ConsumerTable {
     /// The records of each consumer, keyed by the name of the row that holds them.
     private var records: [ConsumerKey: [String: ConsumerRecord]] = [:]
     private var keysOfRows: [String: ConsumerKey] = [:]
-    /// This node's rows that are empty.
+    /// The names of the rows that this node owns and has cleared. The node reuses them for new records.
     private var freeRows = ArrivalList<String>()
     private var nextRow = 0
     /// How many records refer to each group.

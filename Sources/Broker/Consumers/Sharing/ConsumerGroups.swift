@@ -82,7 +82,8 @@ struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
     private(set) var counts = AnnouncementCounts<String>()
-    /// Balances messages across the members. Members on this node get no preference over those on other nodes.
+    /// Balances messages across the members. A balancer prefers the members on its `home` node, but this group must
+    /// treat all members equally. So `home` is 0, an id that no node has.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
     /// The topics that have messages waiting for a free group member. There is one list for each set of member
