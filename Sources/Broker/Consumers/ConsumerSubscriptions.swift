@@ -16,6 +16,8 @@ struct ConsumerSubscriptions {
     /// For each subscription to a group, the presence entry that announces this consumer as a member.
     private(set) var memberships: [ID: PresenceKey] = [:]
     private var bytes = 0
+    /// The additional memory of wildcard filters with many levels, including the filters of groups.
+    private var extraBytes = 0
     private var exactlyOnceCount = 0
     /// The last result of ``matching(_:)``. Consecutive messages often have the same topic.
     private var lastMatch: (topic: TopicName, subscriptions: [ConsumerSubscription])?
@@ -23,7 +25,7 @@ struct ConsumerSubscriptions {
     var count: Int { all.count }
 
     /// The approximate memory of the subscriptions in bytes.
-    var byteCount: Int { count * 512 + wildcards.extraBytes }
+    var byteCount: Int { count * 512 + extraBytes }
 
     var ids: some Collection<ID> { all.keys }
 
@@ -107,6 +109,9 @@ struct ConsumerSubscriptions {
 
     private mutating func account(for subscription: ConsumerSubscription, times factor: Int) {
         bytes += factor * subscription.size
+        if subscription.id.filter.exact == nil {
+            extraBytes += factor * SessionWildcards.extraBytes(for: SessionWildcards.shape(of: subscription.id.filter))
+        }
         if subscription.guarantee == .exactlyOnce { exactlyOnceCount += factor }
         lastMatch = nil
     }

@@ -102,7 +102,7 @@ struct SessionWildcards {
 
     /// A level takes 8 bytes in the filter, and up to 8 in each of the three filter trees that hold it. The estimate
     /// for an ordinary subscription covers the first 8 levels.
-    private static func extraBytes(for shape: String) -> Int { max(0, levels(in: shape) - 8) * 32 }
+    static func extraBytes(for shape: String) -> Int { max(0, levels(in: shape) - 8) * 32 }
 
     static func levels(in shape: String) -> Int { 1 + shape.utf8.count(where: { $0 == UInt8(ascii: "/") }) }
 
