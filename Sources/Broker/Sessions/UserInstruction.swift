@@ -9,8 +9,8 @@ package struct UserInstruction: Sendable {
     package let dialect: String
     /// The encoded instruction. Its format depends on the client protocol (``dialect``).
     package let payload: [UInt8]
-    /// Whether the sender has passed the instruction to every event loop of this node. Not sent to other nodes.
-    var isSentToEachLoop = false
+    /// Whether every event loop of this node gets the instruction directly, not from loop 0. Not sent to other nodes.
+    package var isSentToEachLoop = false
 
     /// The maximum size of the user's name and the payload together, in bytes.
     package static let byteLimit = 65_536

@@ -78,13 +78,19 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Passes a message to the local event loop with the index `loop`.
+    /// Passes a message to the local event loop with the index `loop`. A peer's instruction goes to every loop.
     ///
     /// `peer` is the node that sent the message. Nil means that the loop sent the message itself, and is getting it
     /// back because it could not be delivered.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
+            if peer != nil, case .instruction(var instruction) = peerMessage {
+                // If a busy loop 0 had to pass the instruction on, later records could reach the other loops first.
+                instruction.isSentToEachLoop = true
+                for port in loops.all { port.deliver(.instruction(instruction)) }
+                return
+            }
             let port = loops[loop]
             if peer == nil { port?.returnUndelivered(peerMessage) } else { port?.deliver(peerMessage) }
         } catch {
