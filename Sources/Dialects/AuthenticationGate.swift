@@ -5,8 +5,7 @@ import Model
 /// Refuses most messages from a client that has not authenticated yet. Only authentication messages and a few harmless
 /// messages get through.
 ///
-/// The gate parses only the top level of a message's JSON. That is enough to find the message's type, and the `id` for
-/// a refusal.
+/// The gate reads only two top-level fields of a message's JSON: the message's type, and the `id` for a refusal.
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480

@@ -19,8 +19,8 @@ package protocol Dialect: AnyObject {
     /// own ``BranchForm``.
     var encoding: EventEncoding { get }
 
-    /// Decides which messages a client may send before it authenticates. If `nil`, clients cannot authenticate by
-    /// message and must put a token in the upgrade request.
+    /// Decides which messages a client may send before it authenticates. If `nil`, the node does not wait for an
+    /// authentication message. It accepts or refuses the client based on the upgrade request alone.
     var authenticationGate: AuthenticationGate? { get }
 
     /// How a client with invalid credentials is refused. If true, the client gets an error in the protocol's own

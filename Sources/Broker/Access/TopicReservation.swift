@@ -7,7 +7,8 @@ package struct TopicReservation: Equatable, Sendable {
     /// The name of the user who owns the reserved topics. It is also the name of the only user group that these topics
     /// belong to.
     let owner: String
-    /// The permissions that a topic gets when the Pusher or Centrifugo application creates it.
+    /// The permissions that a topic gets when the Pusher or Centrifugo application creates it, unless a topic rule sets
+    /// other permissions.
     let channelPermission: PermissionMask
     private let prefix: String
     private let includesDeeperLevels: Bool

@@ -104,8 +104,8 @@ package struct Interests {
     /// request that asked them to do so.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes one subscription wait for a confirmation from the other nodes, for example when it joins as a responder or
-    /// group member. The caller must ask for the confirmation.
+    /// Makes one subscription wait for a confirmation of its own, for example that the other nodes know a new
+    /// responder, or that a queue group is stored. The caller must ask for the confirmation.
     ///
     /// - Returns: a new id. Pass it to `confirmed` when the confirmation arrives.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {

@@ -209,8 +209,9 @@ extension PermissionMask {
 }
 
 extension TopicDefinition {
-    /// Whether the two definitions agree on everything that cannot change after creation. If they do, two nodes can
-    /// create the topic at the same time, and both requests succeed.
+    /// Whether the two definitions have the same kind, durability, owner and groups. These are fixed at creation. If
+    /// two nodes create a topic at the same time, both requests succeed only if these properties and the settings
+    /// agree.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
     }

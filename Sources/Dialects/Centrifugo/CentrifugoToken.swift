@@ -13,7 +13,7 @@ struct CentrifugoToken {
     /// The channels to which the server subscribes the client when it connects. Only a connection token has them.
     let subscriptions: [(channel: String, grant: CentrifugoGrant)]
 
-    /// Verifies a token. Returns nil if the token is empty or authentication is turned off on this node.
+    /// Verifies a token. Returns nil if the token is empty, or if the node ignores it.
     static func verify(
         _ text: String, isForSubscription: Bool, by authority: any CentrifugoAuthority, at now: WallTime
     ) throws(Refusal) -> CentrifugoToken? {

@@ -142,8 +142,9 @@ struct PusherSubscription {
 
     /// Returns the frames that tell the client that a user has joined or left.
     ///
-    /// If the subscription is still being set up, this method returns no frames. Instead, it updates the list of
-    /// members that the client will receive when the subscription is confirmed.
+    /// While the subscription is being set up, this method updates the list of members that the client will receive
+    /// with the confirmation. During that time it returns no frames, unless the client was already subscribed to the
+    /// channel (`isRepeated`).
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {

@@ -217,7 +217,8 @@ package struct FrontPort: Sendable {
     /// Whether the loop has webhooks to send right now.
     func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
 
-    /// Undoes a drain (moving all clients to other nodes). The loop accepts clients again and resumes its queue groups.
+    /// Undoes the node's drain (moving all clients to other nodes). The loop accepts clients again and resumes its
+    /// queue groups. If an operator has also started a drain, that drain continues.
     package func reopen() { run { $0.reopen() } }
 
     /// Returns a refusal if the principal may not perform the action.

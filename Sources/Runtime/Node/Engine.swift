@@ -183,8 +183,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs why the starting node has not received the topics from its peers. Called when the node stops waiting for
-    /// these topics. Logs nothing if they have arrived.
+    /// Called when the starting node stops waiting for the topics from its peers. Logs a message if no node in `join`
+    /// has answered, or if a living peer has not sent its topics in time.
     private func report(_ lag: RegistryLag) {
         switch lag {
         case .noPeer where !settings.join.isEmpty:

@@ -384,7 +384,8 @@ package struct MessageIndex: Sendable {
         }
     }
 
-    /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable.
+    /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable. Does
+    /// nothing while there are only a few old versions.
     mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
         var sequences: [Int: Set<UInt64>] = [:]
         for location in extras.value.rows.removeSuperseded(durable: through, of: count) {

@@ -51,7 +51,7 @@ struct PartitionIndex: Sendable {
             lost.append(last + 1...entry.offset - 1)
         }
         // Searches need the times in ascending order, so never store a time below the previous one. A duplicate message
-        // can have such a time, because it takes the timestamp of the original message.
+        // can have such a time, because its timestamp must be close to that of the original message.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
