@@ -70,7 +70,7 @@ package protocol Ledger: AnyObject {
     var lastSequence: UInt64 { get }
 
     /// Whether any event loop has a long backlog of topic changes to apply. If so, callers should delay further
-    /// changes, because a loop handles no requests until its backlog is empty.
+    /// changes, because many requests on that loop must wait until the changes are applied.
     var hasTopicChangeBacklog: Bool { get }
 
     /// Tells the ledger how many wildcard subscriptions this loop has. The ledger uses the count to estimate how long
@@ -144,11 +144,10 @@ extension Ledger {
     /// Ignores `count` and returns the whole mailbox. This default implementation suits ledgers with small mailboxes.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
 
-    /// By default, a ledger never reports a backlog of topic changes. This is correct if it has only one event loop.
+    /// By default, a ledger never reports a backlog of topic changes.
     package var hasTopicChangeBacklog: Bool { false }
 
-    /// Does nothing by default. Only a ledger that serves several event loops needs to know their numbers of wildcard
-    /// subscriptions.
+    /// Does nothing by default. Only a ledger that reports a backlog of topic changes needs the count.
     package func setWildcardCount(_ count: Int) {}
 
     /// The default for ledgers that defer no work.

@@ -24,8 +24,8 @@ extension String {
 }
 
 extension Unicode.Scalar {
-    /// Whether Unicode normalization may swap this code point with its neighbors. That is the case for most combining
-    /// marks.
+    /// Whether Unicode normalization may swap this code point with its neighbors. That is the case for many combining
+    /// marks, such as accents.
     fileprivate var isReordered: Bool {
         switch value {
         case ..<0x300: false

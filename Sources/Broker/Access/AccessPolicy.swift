@@ -114,8 +114,8 @@ package struct AccessPolicy: Equatable, Sendable {
         ).preview
     }
 
-    /// Returns the definition that a topic would get if it were created now. Applies only to names that are reserved
-    /// for a Pusher or Centrifugo application. Returns nil for other names.
+    /// Returns the definition that a reserved topic gets when its Pusher or Centrifugo application creates it. Returns
+    /// nil if the name is not reserved, or if `principal` is an admin.
     func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
         let rule = rule(for: name)

@@ -4,9 +4,8 @@ import Model
 /// The report that the cluster publishes after each run of a schedule. It lists the topics that the schedule reads or
 /// publishes to.
 ///
-/// A schedule keeps running with the rights that its creator had at the start. The creator can see the report only
-/// while still having these rights. Other users can see it if every listed topic is a stream that they may read in
-/// full.
+/// A schedule keeps running with the rights that its creator had at the start. The creator can see the report while
+/// still having these rights. Any user can see it if every listed topic is a stream that the user may read in full.
 package enum ScheduleReport {
     /// The facts about a report that decide who may read it. These facts do not depend on the subscriber.
     struct Readers {
@@ -37,7 +36,7 @@ package enum ScheduleReport {
     ///
     /// The generation is given as 0 in these cases:
     /// - The name is invalid, or the topic does not exist.
-    /// - After the schedule was created, the topic was deleted, and another user created a topic with the same name.
+    /// - The topic replaces a deleted topic, is newer than the schedule, and is not owned by the schedule's creator.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in

@@ -1,8 +1,8 @@
 import Model
 
-/// The topic names that are reserved for the channels of a Pusher or Centrifugo application. If a user creates a topic
-/// with such a name, the application becomes the owner. Otherwise, a user could create the topic first and lock the
-/// application out.
+/// The topic names that are reserved for the channels of a Pusher or Centrifugo application. If a user who is not an
+/// admin creates a topic with such a name, the application becomes the default owner. Otherwise, a user could create
+/// the topic first and lock the application out.
 package struct TopicReservation: Equatable, Sendable {
     /// The name of the user who owns the reserved topics. It is also the name of the only user group that these topics
     /// belong to.

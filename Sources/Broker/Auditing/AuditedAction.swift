@@ -50,8 +50,11 @@ package struct AuditedAction: Equatable, Sendable {
         self.init(.changeTopic, on: name.text, changes.compactMap { $0 }.joined(separator: ", "))
     }
 
-    /// Whether the action belongs in the audit log. Invalid requests are left out, because they are harmless and could
-    /// flood the log. An example is a client that tries to create an existing topic every time it starts.
+    /// Whether the action belongs in the audit log. It does if it succeeded, was denied to a logged-in user, or failed
+    /// because of a problem in the node.
+    ///
+    /// Other refusals are left out, because they could flood the log. An example is a client that tries to create an
+    /// existing topic every time it starts.
     var isWorthRecording: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true

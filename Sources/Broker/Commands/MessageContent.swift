@@ -87,8 +87,8 @@ extension JSONWriter {
 }
 
 extension Command.Publish {
-    /// Sets the payload and headers from the fields of a JSON publish request. If `encoding` is given, `message` must
-    /// be a JSON string, which is decoded to get the payload.
+    /// Applies the fields `encoding` and `headers` of a JSON publish request. If `encoding` is given, `message` must be
+    /// a JSON string, which is decoded to get the payload. Otherwise, the payload stays as it is.
     package mutating func setContent(_ message: JSONView, encoding: JSONView?, headers: JSONView?) throws(Refusal) {
         if let headers, !headers.isNull { self.headers = try Self.headers(in: headers) }
         guard let encoding, !encoding.isNull else { return }

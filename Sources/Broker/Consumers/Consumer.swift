@@ -9,8 +9,8 @@ package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has allowed this connection to open the consumer, and is still copying that decision
-        /// to other nodes. Meanwhile, this node searches for topics in which the consumer has unread messages.
+        /// The consumer directory has allowed this connection to open the consumer. The consumer waits until that
+        /// decision is replicated, and then searches for topics in which it has unread messages.
         case resuming(OpenedConsumer)
         case open
     }

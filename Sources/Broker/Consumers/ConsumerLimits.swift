@@ -52,8 +52,8 @@ enum ConsumerLimits {
     /// The maximum number of steps that consumer groups may take while the shard handles one input. A step reads or
     /// assigns one message, or visits one topic. This is the initial value of ``Turn/groupBudget``.
     static let groupStepsPerTurn = 4_096
-    /// The size limit of a consumer's stored state. Cursors that do not fit are left out. When the consumer is resumed,
-    /// it reads those topics from their oldest message.
+    /// The size limit of a consumer's saved progress. Cursors that do not fit are left out. When the consumer is
+    /// resumed, it reads those topics from their oldest message.
     static let progressBytes = 1 << 20
     /// How many recent sessions a consumer remembers. With the option ``ConsumerSubscription/skipsOwn``, the consumer
     /// does not deliver messages that were published in these sessions.

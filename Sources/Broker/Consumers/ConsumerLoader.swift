@@ -88,7 +88,7 @@ final class ConsumerLoader {
     }
 
     /// Starts to load the message for a pending delivery from the log. This is needed after the delivery was restored
-    /// from storage, or its message was unloaded to save memory. Returns false if the message no longer exists.
+    /// from storage, or its message was unloaded to save memory. Returns false if the message's topic no longer exists.
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)

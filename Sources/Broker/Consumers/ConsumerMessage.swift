@@ -25,8 +25,8 @@ package enum DirectoryMessage: Sendable {
     /// Reports that the consumer's client has logged in again and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
-    /// A reply to `open` that tells the client to use a different consumer. Usually, the reason is that the client
-    /// lacks the rights for the consumer that it asked for (see ``ConsumerRights/separateKey(for:)``).
+    /// A reply to `open` that makes the event loop repeat the request with a different key. Usually, the reason is that
+    /// the client lacks the rights for the consumer that it asked for (see ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
     /// The first reply to a successful `open`. The second reply is `saved`. Between the two, the directory records
     /// which connection now holds the consumer, and waits until that record is replicated.
@@ -34,8 +34,8 @@ package enum DirectoryMessage: Sendable {
     /// Reports the result of `open` or `save`. On success, the consumer's record has been replicated and the `Refusal`
     /// is nil. On failure, the `Refusal` says why.
     case saved(ConsumerID, Refusal?)
-    /// Tells a consumer not to save its state again until the given time. The consumer gets this message just before
-    /// the reply `saved`.
+    /// Tells a consumer not to save its state again until the given time. The consumer gets this message before the
+    /// reply `saved`.
     case throttled(ConsumerID, until: MonotonicTime)
     /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)

@@ -9,7 +9,8 @@ package struct ConsumerReader {
     /// Why a read from the log was started.
     package enum Purpose {
         case backlog(TopicName)
-        /// The consumer was restored from storage with unfinished deliveries. The read loads their messages.
+        /// The read loads the messages of pending deliveries. Either the deliveries were restored from storage, or
+        /// their messages were unloaded to save memory.
         case deliveries([PendingDelivery])
     }
 

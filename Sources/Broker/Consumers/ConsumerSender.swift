@@ -225,8 +225,9 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes each paused
-    /// topic for which a member now has room. Returns whether any topic was resumed.
+    /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes paused topics
+    /// for which a member now has room. One call resumes at most one topic for each set of permissions that members
+    /// have. Returns whether any topic was resumed.
     @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
         guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
         let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {

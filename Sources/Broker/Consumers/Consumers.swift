@@ -83,7 +83,8 @@ package final class Consumers {
         return counts
     }
 
-    /// How many connections on this event loop receive a topic's messages, either directly or through a consumer.
+    /// How many connections and consumers on this event loop receive a topic's messages. A consumer group counts once,
+    /// on the loop that runs its dispatcher.
     func subscriberCount(of name: TopicName, among topics: Topics) -> Int {
         (topics[name]?.followerCount ?? 0) + reading(name).count
     }

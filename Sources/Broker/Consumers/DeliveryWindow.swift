@@ -260,8 +260,8 @@ package struct PendingDelivery {
         case unconfirmed
         /// The client has confirmed the receipt.
         case received
-        /// The client has confirmed that it received the message, and this fact is replicated. No node will send the
-        /// message again.
+        /// The client has confirmed the receipt, or the node has abandoned the delivery. This fact is replicated, so no
+        /// node will send the message again.
         case released
     }
 

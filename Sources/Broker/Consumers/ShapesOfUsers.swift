@@ -1,8 +1,8 @@
 import Model
 
 /// Limits the number of different filter shapes that one user's consumers use on an event loop. Two filters have the
-/// same *shape* if their wildcards are at the same levels, as in `a/+/c` and `x/+/z`. Only filters with more than
-/// ``ConsumerLimits/shallowLevels`` levels count.
+/// same *shape* if they have the same number of levels and the same wildcards at the same levels, as in `a/+/c` and
+/// `x/+/z`. Only wildcard filters with more than ``ConsumerLimits/shallowLevels`` levels count.
 ///
 /// Each additional shape makes it slower to match a message against the filters. The limit is per user, because a user
 /// could evade a per-connection limit by opening more connections.

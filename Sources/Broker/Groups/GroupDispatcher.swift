@@ -4,9 +4,9 @@ import Model
 /// One node's dispatch state for one queue group: queued messages, in-flight messages, and the read position in the
 /// log.
 ///
-/// A message is *settled* once it is acknowledged or has run out of attempts. The dispatcher tracks only the unsettled
-/// messages: those that are queued, in flight, or about to become dead letters. Every other message up to
-/// ``readThrough`` is settled.
+/// A message is *settled* once it is acknowledged or abandoned. The dispatcher tracks only unsettled messages: those
+/// that are queued or in flight. ``QueueGroups`` keeps those that are about to become dead letters. In the partitions
+/// that this node dispatches, every other message up to ``readThrough`` is settled.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
@@ -24,8 +24,8 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// The offsets of messages that are already queued. The dispatcher skips these messages if it reads them again, so
-    /// that they are not queued twice.
+    /// The offsets that the dispatcher had already read when its read position was moved back. It skips these messages
+    /// when it reads them again, so that they are not queued twice.
     var skipped = OffsetRanges()
     /// Acknowledgements that reached this node after another node had taken over the partition. They are not in the
     /// group's record yet.

@@ -160,7 +160,7 @@ struct KnownGroup {
     var record: GroupRecord
     /// The local sequence number of the group's first record.
     let sequence: UInt64
-    /// Whether the group's first record was written by this node.
+    /// Whether this node wrote the group's first record, and has not restarted since.
     let isOwn: Bool
     /// The value of ``KnownGroups/recordCount`` when this group's newest record arrived. The topic `$groups` keeps only
     /// its most recent records, so this value shows how close the group's record is to being deleted.

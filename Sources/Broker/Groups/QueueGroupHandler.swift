@@ -153,7 +153,7 @@ final class QueueGroupHandler {
         groups.memberChanged(event, &context.topics, &turn)
     }
 
-    /// Starts the queue groups of a new topic.
+    /// Starts a new topic's queue groups that do not use acknowledgements.
     func topicCreated(_ topic: TopicName) { groups.topicCreated(topic, context.topics) }
 
     /// Removes the groups of a deleted topic.

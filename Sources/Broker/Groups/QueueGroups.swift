@@ -48,7 +48,8 @@ package struct QueueGroups {
         reader = GroupRecordReader(settings: settings)
     }
 
-    /// Whether there are no groups. If so, the caller does not need to tell this type about new messages.
+    /// Whether this loop dispatches messages for no group. If so, the caller needs to pass on only the messages of
+    /// `$groups`.
     package var isEmpty: Bool { keysOfTopics.isEmpty }
 
     /// How many groups have a record in `$groups`. Only groups that use acknowledgements have one.
@@ -131,8 +132,8 @@ package struct QueueGroups {
         keysOfTopics[key.topic].append(key)
     }
 
-    /// Starts the queue groups of a new topic. A group may already have members, because this loop can learn about a
-    /// member before it learns about the topic.
+    /// Starts a new topic's queue groups that do not use acknowledgements. Such a group may already have members,
+    /// because this loop can learn about a member before it learns about the topic.
     package mutating func topicCreated(_ topic: TopicName, _ topics: Topics) {
         for key in members.keys(of: topic) where !key.acknowledges && dispatchers[key] == nil {
             startWithoutRecord(key, topics)
@@ -497,8 +498,8 @@ package struct QueueGroups {
     /// Reassigns partitions among the nodes, if it is time to do so. This node may take over partitions from stopped
     /// nodes, or hand partitions over to peers. Also resends lost acknowledgements.
     ///
-    /// - Returns: the live nodes, or nil if the assignment is unchanged. All other nodes have stopped, so the caller
-    ///   must forget the unacknowledged deliveries that came from them.
+    /// - Returns: the peers that count as alive, or nil if the assignment is unchanged. All other peers have stopped,
+    ///   so the caller must forget the unacknowledged deliveries that came from them.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {
@@ -661,9 +662,9 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the groups' unsaved progress. The caller must write these records before it calls ``takeOver(_:_:)``.
-    /// That method may hand partitions over to other nodes, and this node then forgets its progress in those
-    /// partitions.
+    /// Returns the groups' unsaved progress if partitions are about to be reassigned; otherwise returns nothing. The
+    /// caller must write these records before it calls ``takeOver(_:_:)``. That method may hand partitions over to
+    /// other nodes, and this node then forgets its progress in those partitions.
     mutating func recordsToWriteBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }

@@ -9,8 +9,8 @@ package struct NodeCensus: Sendable {
     fileprivate var knownUsers = KnownUsers()
     fileprivate var answeredLoops = 0
 
-    /// The number of users on the node. It can be an overestimate: if an event loop has more than ``UserList/limit``
-    /// users, a user with connections on several loops may be counted more than once.
+    /// The number of users on the node. It can be an overestimate: if an event loop's ``UserList`` was truncated, a
+    /// user with connections on several loops may be counted more than once.
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 

@@ -4,7 +4,7 @@ import Model
 struct Trace {
     /// The maximum number of events queued for the operator. Further events are dropped.
     static let waitingLimit = 2_000
-    /// The maximum number of messages that the trace follows from node to node.
+    /// The maximum number of messages that the trace follows from node to node at the same time.
     static let messageLimit = 200
     /// The maximum number of subscribers that the trace remembers per node.
     static let clientLimit = 200

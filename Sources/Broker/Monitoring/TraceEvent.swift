@@ -28,7 +28,8 @@ package struct TraceEvent: Equatable, Sendable {
         case topic
         /// Some events were dropped because there were too many. The event's ``count`` says how many were dropped.
         case leftOut = "left-out"
-        /// All nodes have answered the trace request, and tracing of messages has begun.
+        /// Tracing of messages has begun. All queried nodes have answered the trace request, or their time to answer
+        /// has run out.
         case ready
     }
 
@@ -67,7 +68,8 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// Where the client is connected. Nil if the client is known only as the publisher of a message.
+        /// Where the client is connected. Nil if the client is not connected, or is known only as the publisher of a
+        /// message.
         package var location: Location?
 
         /// Identifies a connection within its node, and says which protocol the connection uses.

@@ -7,8 +7,8 @@ import Model
 /// Suppose node A fails and its client resumes on node B. B uses A's arrival order to convert the number to a cursor,
 /// which is valid on every node.
 ///
-/// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. A topic with a
-/// single publishing node has one partition, and so needs only one step.
+/// The order is stored as a list of *steps*. Each step covers consecutive messages from one partition. So as long as
+/// all messages come from one partition, one step is enough.
 package struct ArrivalOrder: Equatable, Sendable {
     /// The cursor at which the recorded order begins. The first element of `steps` follows this cursor.
     private var start: Cursor

@@ -147,8 +147,8 @@ final class NumberingHandler {
     /// Ends a bookmark lookup that has taken too long.
     func lookupIsDue(_ number: UInt64, _ turn: inout Turn) { continueRead(after: lookups.remove(number, &turn), &turn) }
 
-    /// Answers another event loop that asked to convert a ``Bookmark`` to a cursor. `result` is the page that was read
-    /// from the log to find the cursor.
+    /// Answers the event loop that asked to convert a ``Bookmark`` to a cursor. `result` is the page that was read from
+    /// the log to find the cursor.
     func bookmarkRead(_ result: Result<TopicPage, Refusal>, for lookup: RequestID, _ turn: inout Turn) {
         guard case .success(let page) = result, page.number != nil else { return sendLocation(nil, to: lookup, &turn) }
         sendLocation(page.cursor, to: lookup, &turn)

@@ -5,8 +5,8 @@ import Model
 /// Subscriber counts are tracked separately, by ``Occupancy``.
 ///
 /// When a member joins, leaves or changes its state, the member's loop announces this to all loops, including itself.
-/// Each loop notifies its observers only when the announcement arrives. In this way, all loops see the events in the
-/// same order.
+/// Each loop notifies its observers only when the announcement arrives. In this way, all loops of a node see the events
+/// in the same order.
 package struct Presence {
     /// How often a connection can announce that its user has started typing. The rate is limited because all observers
     /// are notified whenever a user starts or stops.
@@ -156,8 +156,7 @@ package struct Presence {
                 "\"state\" has \(state.count) bytes; it may have at most \(settings.presence.stateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
-        // When a member sets its state for the first time, that counts as part of joining. The rate limit does not
-        // apply.
+        // If the member has no state yet, setting one counts as part of joining. The rate limit does not apply.
         let isFirst = entry.state.isEmpty && !state.isEmpty
         guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
             return turn.refuse(.rateLimited, participant.connection, reference)
@@ -309,8 +308,9 @@ package struct Presence {
         occupancy.change(name, of: connection, at: address, from: old, to: new, &turn)
     }
 
-    /// Subscribes a connection to the subscriber counts of the topics in `names`, and sends it the current counts.
-    /// `names` replaces the list from any earlier call.
+    /// Sends a connection the subscriber counts of the topics in `names`. After that, the connection is notified when
+    /// one of these topics gets its first subscriber or loses its last one. `names` replaces the list from any earlier
+    /// call.
     package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         occupancy.watch(names, for: connection, &turn)
     }

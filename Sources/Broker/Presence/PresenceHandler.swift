@@ -14,7 +14,7 @@ final class PresenceHandler {
         presence = Presence(settings: context.settings, location: context.location)
     }
 
-    /// The presence entries that this loop has announced.
+    /// The number of presence entries for this loop's topic members, in total and for each user.
     var announcements: AnnouncementCounts<ConnectionID> { presence.counts }
 
     /// For each topic, how many subscriptions have the option ``OccupancyOptions/counted``, across all nodes.
@@ -48,8 +48,8 @@ final class PresenceHandler {
         turn.answer(.typingNoted(name), connection, reference)
     }
 
-    /// Whether an event is for a different topic that has the same name. This happens if the topic is deleted and
-    /// created again while the event is queued.
+    /// Whether an event is for another generation of the topic. This happens, for example, if the topic is deleted
+    /// while the event is queued.
     private func isOfOtherGeneration(_ event: PresenceEvent) -> Bool {
         event.entry.isOfOtherGeneration(than: context.topics[event.key.scope.topic]?.definition.generation)
     }
@@ -206,8 +206,8 @@ final class PresenceHandler {
         to new: OccupancyOptions, _ turn: inout Turn
     ) { presence.changeOccupancy(filter, of: connection, at: address, from: old, to: new, &turn) }
 
-    /// Makes a connection watch the number of subscribers in each of these topics. Replaces the connection's previous
-    /// list of topics.
+    /// Makes a connection watch whether each of these topics has subscribers. Replaces the connection's previous list
+    /// of topics.
     func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         presence.watch(names, for: connection, &turn)
     }

@@ -57,8 +57,8 @@ package struct FieldCatalog: Sendable {
     /// The result of looking up a name.
     package enum Finding: Equatable, Sendable {
         case field(FieldPath)
-        /// No message has this field yet, but a later one might. So far, the object that would contain the field was
-        /// always null or empty, or there were no messages at all.
+        /// The catalog does not list this field, but a message might have it. The object that would contain the field
+        /// was always null, empty or nested too deeply to inspect, or there were no messages at all.
         case possible(FieldPath)
         /// The name matches several fields that differ only in case.
         case several([String])

@@ -21,8 +21,8 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Whether a live query that groups, sorts or limits its rows runs again when new messages arrive. If false, such a
-    /// query ends after its first result.
+    /// Whether a live query that must recompute its whole result runs again when new messages arrive. Examples are
+    /// queries that group, sort, join or limit their rows. If false, such a query ends after its first result.
     package var repeatsAggregates = true
     /// Whether the query was started by a schedule.
     package var isOfSchedule = false

@@ -158,7 +158,7 @@ package struct RunningQuery {
     let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false
-    /// How many chunks of rows have been sent so far.
+    /// One more than the number of the last chunk that was sent; 0 before the first chunk.
     package fileprivate(set) var chunks = 0
 
     package init(

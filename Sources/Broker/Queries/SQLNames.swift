@@ -65,7 +65,7 @@ extension SQLParser {
     }
 
     /// For each `SELECT`, returns the tables that it can use, as indexes into `found`. A `SELECT` can use its own
-    /// tables and those of the `SELECT`s around it.
+    /// tables and those that its `parent` scope can use.
     private func visibleTables(_ found: [SQLStatement.Table]) -> [[Int]] {
         var own: [Int: [Int]] = [:]
         for (index, table) in found.enumerated() { own[table.scope, default: []].append(index) }
@@ -79,8 +79,8 @@ extension SQLParser {
         return visible
     }
 
-    /// For each `SELECT`, whether it reads from something other than a topic, such as a subquery. If this is true for a
-    /// `SELECT`, it is also true for every `SELECT` nested in it.
+    /// For each `SELECT`, whether it reads from something other than a topic, such as a subquery. The result is also
+    /// true for a `SELECT` if it is true for its `parent` scope.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {

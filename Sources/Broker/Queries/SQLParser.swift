@@ -7,8 +7,8 @@ struct SQLParser {
         case start, with, select, from, join, using, filter, group, order, limit
     }
 
-    /// What the parser knows about one `SELECT`, such as its column aliases. If the `SELECT` is a subquery, `parent`
-    /// identifies the enclosing `SELECT`.
+    /// What the parser knows about one `SELECT`, such as its column aliases. For a subquery, `parent` identifies the
+    /// nearest outer `SELECT` whose columns the subquery can use, if there is one.
     struct Scope {
         let parent: Int?
         var aliases: Set<String> = []

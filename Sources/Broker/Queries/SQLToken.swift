@@ -107,8 +107,8 @@ struct SQLScanner {
                 throw SQLError(sentence: "the \"(\" at byte \(position) must not follow a parameter")
             }
         case UInt8(ascii: "."):
-            // A dot followed by a digit normally starts a number (`.5`). But after a name, the dot starts a field
-            // (`t.5`).
+            // A dot followed by a digit normally starts a number (`.5`). But after a word or a quoted name (`t.5`),
+            // this scanner makes the dot a separate token.
             let followsName = tokens.last.map { $0.kind == .word || $0.kind == .quoted } ?? false
             if let next = byte(1), Self.isDigit(next), !followsName { number() } else { sign(first) }
         case _ where Self.isDigit(first): number()

@@ -64,8 +64,8 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// Whether this message may be queued for a peer even if client traffic has filled the queue. True only for
-    /// messages that revoke rights or confirm a revocation.
+    /// Whether this message may be queued for a peer even if client traffic has filled the queue. True only for the
+    /// kinds of message that can revoke rights or confirm a revocation.
     ///
     /// Ordinary clients cannot use these messages to flood the queue. Only admins can send an `instruction`. Each event
     /// loop sends only one round of `registryProbe` messages at a time.
@@ -94,7 +94,8 @@ package enum PeerMessage: Sendable {
     package enum Reason: UInt8, Sendable {
         /// The connection is closed or is no longer a responder. It did not receive the request.
         case absent = 0
-        /// The request was not passed to the responder, because the responder already has too many requests.
+        /// The request was not passed to the responder. The responder has too many requests, its connection is
+        /// congested, or a queue on the way to it is full.
         case busy = 1
         /// The responder received the request. Before it answered, it disconnected or gave up its role as a responder.
         case gone = 2

@@ -14,7 +14,7 @@ package struct Session {
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The session's wildcard filters.
     var wildcards = SessionWildcards()
-    /// The number of entries in the `since` cursors that the node keeps for this session. It is limited by
+    /// The number of entries in this session's `since` cursors that count towards the limit
     /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
@@ -27,7 +27,7 @@ package struct Session {
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
-    /// True until the client logs in. Until then, all other requests are refused.
+    /// True until the client logs in. Until then, the client can only log in, ping or close the connection.
     var isUnauthenticated = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
@@ -44,8 +44,8 @@ package struct Session {
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
-    /// The local sequence number of the session's last write. The session's next request waits until that write has
-    /// been delivered to subscribers. This slows down a client whose messages are costly to deliver.
+    /// The local sequence number of the session's last write. Most later requests of the session wait until that write
+    /// has been delivered to subscribers. This slows down a client whose messages are costly to deliver.
     private(set) var lastWrite: UInt64 = 0
 
     package init(
@@ -127,8 +127,9 @@ package struct Session {
         /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
         var excessEntryCount = 0
 
-        /// The number of entries (one per partition) in the client's cursors that count towards the session's limit,
-        /// for this subscription. The limit is ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
+        /// How much this subscription counts towards the limit
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``. Each pending cursor counts as 1 plus its number
+        /// of entries. The excess entries are added to that.
         var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 

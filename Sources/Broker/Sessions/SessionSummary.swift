@@ -7,7 +7,7 @@ package struct SessionSummary: Equatable, Sendable {
     /// The user's name; empty for an anonymous client.
     package let user: String
     package let subscriptions: Int
-    /// The subscriptions' filters, sorted and cut off after ``filterLimit``.
+    /// Up to ``filterLimit`` of the subscriptions' filters, sorted.
     package let filters: [TopicFilter]
     /// Whether the client is too slow for live delivery and is catching up from the log.
     package let isBehind: Bool

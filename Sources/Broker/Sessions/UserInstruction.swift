@@ -9,7 +9,8 @@ package struct UserInstruction: Sendable {
     package let dialect: String
     /// The encoded instruction. Its format depends on the client protocol (``dialect``).
     package let payload: [UInt8]
-    /// Whether every event loop of this node gets the instruction directly, not from loop 0. Not sent to other nodes.
+    /// Whether every event loop of this node gets the instruction directly, not from loop 0. This flag is not sent to
+    /// other nodes.
     package var isSentToEachLoop = false
 
     /// The maximum size of the user's name and the payload together, in bytes.

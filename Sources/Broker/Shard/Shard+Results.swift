@@ -108,8 +108,8 @@ extension Shard {
         sessionHandler.verified(connection, reference, result, &turn)
     }
 
-    /// Called when the other nodes have confirmed that they will forward the messages of some topics to this node. The
-    /// shard asked for these topics with an `.interest` effect.
+    /// Called when the other nodes have confirmed an `.interest` or `.confirmAnnouncements` effect. Continues the
+    /// subscriptions that were waiting for this confirmation.
     package func interestConfirmed(_ id: InterestID, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

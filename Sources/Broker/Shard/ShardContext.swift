@@ -3,7 +3,8 @@ import Model
 /// Delivers the records that are waiting in the event loop's mailbox. Lower layers of the shard call this protocol so
 /// that they need not depend on the higher layer that does the delivery.
 protocol RecordDeliverer: AnyObject {
-    /// Delivers waiting records, up to the work limit of one delivery step.
+    /// Delivers waiting records, up to the work limit of one delivery step. Does nothing if a delivery is already in
+    /// progress.
     func deliverPending(_ turn: inout Turn)
 
     /// Delivers all waiting records, however long that takes.
@@ -79,7 +80,7 @@ package final class ShardContext {
     /// input waits until all changes that arrived before it have been applied (``Prerequisite``, ``WaitingInputs``).
     func applyTopicChanges(_ turn: inout Turn) { if hasUnappliedTopicChange { deliverPending(&turn) } }
 
-    /// Whether this loop has yet to apply a change that affects the permissions of a topic.
+    /// Whether this loop has yet to apply a change that may affect the permissions of a topic.
     func isOutdated(_ name: TopicName) -> Bool {
         guard hasUnappliedTopicChange else { return false }
         if topics[name]?.definition != ledger.definition(of: name) { return true }
@@ -159,7 +160,7 @@ package final class ShardContext {
     }
 
     /// Delivers waiting records, up to the work limit of one delivery step. This can change any topic, subscription or
-    /// consumer.
+    /// consumer. Does nothing if a delivery is already in progress.
     func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
 
     /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.

@@ -55,9 +55,9 @@ package struct ShardSettings: Sendable {
         /// The maximum total number of entries in the `since` cursors of one connection; default 100,000. A cursor has
         /// one entry for each partition of a topic.
         ///
-        /// The first 128 entries of each cursor do not count towards this limit. There is one exception: a wildcard
-        /// subscription can include a cursor for a topic that this node does not know yet. Every entry of such a cursor
-        /// counts.
+        /// The first 128 entries of each cursor do not count towards this limit. The exception is a wildcard
+        /// subscription with a cursor for each topic. During its setup, every entry counts. Afterwards, every entry
+        /// still counts for topics that are unknown or that the client may not read.
         package var pendingCursorEntries = 100_000
         /// The maximum number of pending requests per connection; default 10,000.
         package var pendingRequests = 10_000

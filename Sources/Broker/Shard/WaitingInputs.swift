@@ -14,11 +14,11 @@ import Model
 /// Those later records must not overtake the input either. Otherwise a new queue group would miss its first messages.
 /// So the loop passes ``nextSequence`` to ``Shard/holdRecords(after:)``.
 package struct WaitingInputs {
-    /// The maximum number of inputs in the queue. At this limit, the event loop delivers all pending log records
-    /// without pausing, so that the inputs can run.
+    /// The maximum number of inputs in the queue. At this limit, the event loop delivers records and runs inputs
+    /// without pausing, until the queue has room again.
     private static let limit = 65_536
-    /// The maximum total size of the waiting inputs: 64 MiB. At this limit, the event loop delivers all pending log
-    /// records without pausing, so that the inputs can run.
+    /// The maximum total size of the waiting inputs: 64 MiB. At this limit, the event loop delivers records and runs
+    /// inputs without pausing, until the queue has room again.
     private static let byteLimit = 64 << 20
 
     private var inputs = Deque<(sequence: UInt64, bytes: Int, run: () -> Void)>()

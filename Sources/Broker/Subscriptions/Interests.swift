@@ -133,8 +133,8 @@ package struct Interests {
         turn.cancel(.interest(id))
     }
 
-    /// Called when the other nodes have confirmed that they will forward the topics that this loop asked for. Also
-    /// called if they do not confirm in time.
+    /// Called when the confirmation `id` arrives, for example because the other nodes now forward a topic. Also called
+    /// if the other nodes do not confirm in time.
     ///
     /// - Returns: the subscriptions that were waiting for the confirmation.
     package mutating func confirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {

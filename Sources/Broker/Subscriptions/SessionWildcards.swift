@@ -81,7 +81,7 @@ struct SessionWildcards {
     }
 
     /// Adds a filter. If no other filter of this session has the same shape (wildcards at the same levels), the new
-    /// shape counts towards the quota of `user`.
+    /// shape is added to the quota of `owner`. If this is the session's first filter, `user` becomes the owner.
     mutating func insert(_ filter: TopicFilter, for user: String, _ quotas: inout WildcardQuotas) {
         if isEmpty { owner = user }
         let others = shapes.count

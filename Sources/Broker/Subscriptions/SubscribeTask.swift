@@ -9,8 +9,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// How many entries of the cursors in `since` count towards the session's limit on cursor entries. They count only
-    /// until the subscription is set up.
+    /// How many entries of the cursors in `since` count towards the session's limit on cursor entries during setup.
+    /// Once the subscription is live, it has its own count.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions

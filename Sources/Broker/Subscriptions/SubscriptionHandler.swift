@@ -2,8 +2,9 @@ import Model
 
 /// Checks subscribe requests, and takes them through their setup.
 ///
-/// A subscription becomes live in up to three steps:
+/// A subscription becomes live in these steps:
 /// - For memory topics, the other nodes confirm that they forward the messages.
+/// - A queue group with acknowledgements is stored. A responder or group member is announced to all nodes.
 /// - If the client asked for earlier messages, the log finds the start cursor (``TopicWorker``).
 /// - The shard sends the reply, reports any gaps and starts delivery (``SubscriptionLifecycle``).
 final class SubscriptionHandler {
@@ -62,9 +63,8 @@ final class SubscriptionHandler {
 
     /// Starts a subscription to one topic filter.
     ///
-    /// - Parameter entries: the size of the client's `since` cursors, in entries (one per partition). A session may
-    ///   hold only a limited number of cursor entries. These entries count towards that limit until the subscription is
-    ///   set up.
+    /// - Parameter entries: how many entries of the client's `since` cursors count towards the session's limit on
+    ///   cursor entries during setup.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -205,7 +205,7 @@ final class SubscriptionHandler {
     /// acknowledge messages.
     ///
     /// The record says where a new group starts reading. The member waits until a majority of the replicas have the
-    /// record. From then on, the group loses no messages.
+    /// record. If another node wrote the record, the member waits only until it is on this node's disk.
     private func recordGroup(_ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group else {
             return
@@ -260,7 +260,7 @@ final class SubscriptionHandler {
                 + "it may have at most \(context.settings.presence.stateBytes)")
     }
 
-    /// Handles the confirmation `id`, which other nodes have given. If the subscription `task` was waiting for it,
+    /// Called when the confirmation `id` has arrived or timed out. If the subscription `task` was waiting for it,
     /// continues to set up that subscription.
     func endWait(of task: SubscribeTask.ID, for id: InterestID, _ turn: inout Turn) {
         if context.subscriptions.endWait(of: task, for: id) { continueSubscribing(task, &turn) }

@@ -215,13 +215,13 @@ package struct Subscriptions {
     /// Makes a consumer wait until the other nodes confirm that they will forward the messages that it subscribes to.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 
-    /// Called when the other nodes have confirmed that they will forward the messages for a filter. Returns the ids of
-    /// the subscribe tasks and consumers that were waiting for this confirmation.
+    /// Called when the confirmation `id` has arrived, or when the other nodes have not confirmed in time. Returns the
+    /// ids of the subscribe tasks and consumers that were waiting for it.
     package mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
         interests.confirmed(id, &turn)
     }
 
-    /// Called when the other nodes have failed to confirm the announcement `id`. Returns the ids of the subscribe tasks
-    /// that were waiting for it.
+    /// Called when a queue group's record could not be stored durably. `id` comes from ``awaitRecord(for:_:)``. Returns
+    /// the ids of the subscribe tasks that were waiting for the record.
     mutating func interestFailed(_ id: InterestID) -> [SubscribeTask.ID] { interests.failed(id) }
 }

@@ -6,7 +6,7 @@ struct TopicFeed {
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
-    /// The offsets that the client must still be told to skip, because the filters rejected those messages.
+    /// The offsets that the client must still be told to skip, for example because the filters rejected those messages.
     var unseen = Cursor()
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false

@@ -3,7 +3,7 @@ import Model
 /// Runs the jobs in ``TopicWork``. These jobs find the start positions of subscriptions, activate wildcard
 /// subscriptions, end subscriptions, and recheck permissions.
 ///
-/// A request can affect many topics. In one iteration, the event loop processes at most
+/// A request can affect many topics. In one iteration, the event loop processes about
 /// ``ShardSettings/TopicLimits/perTurn`` topics. It then serves its sockets before it continues.
 final class TopicWorker {
     private let context: ShardContext

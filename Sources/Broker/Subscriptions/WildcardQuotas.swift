@@ -1,5 +1,5 @@
 /// Limits the wildcard filters of each user on one event loop. The limits count *shapes*: filters have the same shape
-/// if their wildcards are in the same positions (``SessionWildcards``).
+/// if they have the same number of levels, and the same wildcards in the same positions (``SessionWildcards``).
 ///
 /// Whenever a topic is created or changed, the loop must visit every matching subscription. The limits bound that work.
 /// They apply to users rather than connections, because one user can open many connections.
@@ -7,13 +7,13 @@ struct WildcardQuotas {
     /// Limits the long wildcard filters of one user, so that matching a topic against them stays fast.
     ///
     /// Only filters with more than ``ConsumerLimits/shallowLevels`` levels count. Their numbers of levels are added up,
-    /// and the sum must not exceed this limit. Filters with wildcards in the same positions count only once.
+    /// and the sum must not exceed this limit. Filters that differ only in their literal text count only once.
     static let deepLevelsPerUser = 2_048
     /// How many filter shapes a session may use before they count towards ``extraShapesPerUser``. Two filters have the
-    /// same shape if their wildcards are in the same positions.
+    /// same shape if they differ only in their literal text, like `a/+` and `b/+`.
     static let freeShapesPerSession = 16
-    /// The maximum number of filter shapes in all sessions of one user. Two filters have the same shape if their
-    /// wildcards are in the same positions. The first ``freeShapesPerSession`` shapes of each session are not counted.
+    /// The maximum number of filter shapes in all sessions of one user. Two filters have the same shape if they differ
+    /// only in their literal text. The first ``freeShapesPerSession`` shapes of each session are not counted.
     ///
     /// A topic can match only one filter of each shape. So fewer shapes mean fewer matching subscriptions.
     static let extraShapesPerUser = 1_024

@@ -37,7 +37,7 @@ struct TopicConfirmations {
     /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
     /// After a peer has timed out, writes do not wait for that peer for this long. Otherwise a peer with a full disk
-    /// would delay every write.
+    /// would delay every write. A write that restricts access still waits for the peer, unless the peer's disk is full.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -51,7 +51,8 @@ struct TopicConfirmations {
         /// Whether this change to the topic may take rights away from someone. Always false if everybody can still read
         /// the topic afterwards.
         let removesRights: Bool
-        /// Whether a reachable peer failed to confirm the write before the timeout.
+        /// Whether a reachable peer failed to confirm the write before the timeout. Set only if some write in the same
+        /// round restricts access.
         var isInDoubt = false
 
         fileprivate var restrictsAccess: Bool {
@@ -91,8 +92,8 @@ struct TopicConfirmations {
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether this round must still wait for a peer. The round does not wait for an answer from a peer whose disk
-        /// is full. That is safe, because such a peer cannot create topics or store messages.
+        /// Whether a missing confirmation makes it unsafe to report that access is restricted. A missing answer from a
+        /// peer whose disk is full does not count, because such a peer cannot create topics or store messages.
         func lacksConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }

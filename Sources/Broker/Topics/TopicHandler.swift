@@ -103,7 +103,7 @@ final class TopicHandler {
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
         // In some protocols, the protocol handler grants rights to a client (delegated rights). Such a client could
         // create topics until nobody else can create any. To prevent that, refuse this client once the cluster has
-        // reached half of its topic limit.
+        // reached half of its topic limit, unless the new topic's owner has only a few topics.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user

@@ -34,7 +34,8 @@ final class TopicUpdater {
         if let after = transition.after { create(after, heads: transition.heads, &turn) }
     }
 
-    /// Adds a new topic. Every session with a matching wildcard follows the topic from its first message on.
+    /// Adds a new topic. Every session that has a matching wildcard and may read the topic follows it from its first
+    /// message on.
     private func create(_ definition: TopicDefinition, heads: Cursor, _ turn: inout Turn) {
         let topic = context.topics.insert(definition, heads: heads)
         groups.topicCreated(definition.name)

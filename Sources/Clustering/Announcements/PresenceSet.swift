@@ -40,7 +40,7 @@ struct PresenceSet: Equatable {
     /// Returns the changes that remove the members and typing users of a topic.
     ///
     /// A topic gets a higher generation number each time it is deleted and created again. Entries from a generation
-    /// above `generation` are kept.
+    /// above `generation` are kept, and so are entries without a generation.
     func removals(in name: TopicName, through generation: UInt32) -> [PresenceChange] {
         [PresenceScope.Kind.member, .typing].flatMap { kind -> [PresenceChange] in
             let old = entries(of: PresenceScope(kind: kind, topic: name)).filter { _, entry in

@@ -62,7 +62,8 @@ package struct MemberUpdate: Equatable, Sendable {
     package var accusers: [NodeID] = []
 
     /// The maximum number of accusers in one update. An accuser is a member that suspects another member of having
-    /// failed. The more accusers there are, up to this limit, the sooner the suspect is declared dead.
+    /// failed. Additional accusers shorten the time until the suspect is declared dead. See
+    /// ``MembershipSettings/suspicionConfirmations``.
     package static let maximumAccusers = 4
 }
 

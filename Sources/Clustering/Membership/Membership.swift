@@ -189,8 +189,8 @@ package struct Membership: Sendable {
         send(.ping(next.number), to: next.target.address, into: &effects)
     }
 
-    /// Pings the members that this node suspects of having failed. Declares a member dead if it has been suspected for
-    /// too long.
+    /// Pings the suspected members that did not answer this node's own probe. Declares a member dead if it has been
+    /// suspected for too long.
     private mutating func advanceSuspicions(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for (node, isExpired) in view.dueSuspicions(at: now) {
             guard let member = view.others[node] else { continue }
@@ -232,10 +232,11 @@ package struct Membership: Sendable {
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Returns whether the caller should go on processing the packet. This method also handles two special cases:
+    /// Returns whether the caller should go on processing the packet. This method also handles these special cases:
     ///
     /// - The packet reveals that two processes use the same node id.
     /// - The packet says that this process was refused or removed from the cluster.
+    /// - The packet comes from a node that was removed from the cluster.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
         into effects: inout [MembershipEffect]

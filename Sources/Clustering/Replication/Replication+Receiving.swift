@@ -73,10 +73,11 @@ extension Replication {
     ///
     /// - An accepted record may answer a request of this node. If so, the method notes that the request is making
     ///   progress.
-    /// - A record is refused if earlier records are missing. If the peer wrote the refused record itself, the method
-    ///   asks the peer to resend everything that this node has not synced yet.
+    /// - A refused record may be one that this node's log has lost. If so, the method keeps it for the repair.
+    /// - A record is *early* if it was refused because earlier records are missing. If the peer wrote an early record
+    ///   itself, the method asks the peer to resend everything that this node has not synced yet.
     ///
-    /// - Returns: for each slot (a group of topics), the highest position among the refused records. Only records that
+    /// - Returns: for each slot (a group of topics), the highest position among the early records. Only records that
     ///   the peer wrote since its last start count.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn

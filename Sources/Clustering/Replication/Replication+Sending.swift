@@ -20,8 +20,8 @@ extension Replication {
 
     /// Performs the periodic tasks of a lane (the connection to one peer).
     ///
-    /// - Parameter digest: a hash that summarizes which records this node has on disk. The peer compares it with its
-    ///   own hash to detect missing records.
+    /// - Parameter digest: a hash that summarizes which records this node has on disk from processes that have exited
+    ///   or are unreachable. The peer compares it with its own hash to detect missing records.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].markPulseSentIfDue(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
@@ -139,8 +139,8 @@ extension Replication {
     /// Messages arrive in order and exactly once, as long as both processes are running and consider each other alive.
     ///
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
-    /// is queued and the peer then becomes unreachable, the message's ``ReturnPolicy`` decides whether it is returned
-    /// or kept.
+    /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or
+    /// kept. A kept message is dropped if it is still unsent when the peer is declared dead.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,

@@ -14,8 +14,8 @@ package enum ReplicationEffect: Sendable {
     case resolve(AbsentRange, RepairOutcome)
     /// This node's records up to this local sequence number are now on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
-    /// Tell the event loop `loop` that every reachable member has confirmed that it will forward the topics that the
-    /// loop asked for. `id` identifies the loop's request.
+    /// Tell the event loop `loop` that every reachable member has confirmed the loop's change of subscriptions or of
+    /// presence. `id` identifies the loop's request.
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])

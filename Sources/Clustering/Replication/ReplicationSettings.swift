@@ -40,10 +40,11 @@ package struct ReplicationSettings: Sendable {
     /// How long one direction of a connection may be silent before the connection is replaced. If the new connection
     /// stays silent for this long, it is replaced too.
     ///
-    /// With the default of 2 s, this node tries to reach an unreachable peer once per second. It opens a new connection
-    /// every 2 s, and TCP repeats each connection request (SYN) after 1 s.
+    /// With the default of 2 s, this node tries to reach a silent but living peer once per second. It opens a new
+    /// connection every 2 s, and TCP repeats each connection request (SYN) after 1 s.
     package let cycleInterval: Duration = .seconds(2)
-    /// This node logs a warning if it has exchanged no frames with a living member for this long.
+    /// This node logs a warning if its connection to a living member has been down for this long. A connection is down
+    /// if it was never opened, or once one direction has been silent for ``cycleInterval``.
     package let outageInterval: Duration = .seconds(5)
     /// The minimum time between two full reports to the same peer. A full report lists which records this node has
     /// synced to disk. Nodes normally exchange only a hash of that list, and send a full report when their hashes

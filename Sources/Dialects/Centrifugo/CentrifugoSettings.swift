@@ -44,8 +44,8 @@ package struct CentrifugoSettings: Sendable {
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The topic prefixes of the configured namespaces, such as `chat:` for the namespace `chat`. Every topic with one
-    /// of these prefixes is owned by ``serverUser``, no matter who creates it.
+    /// The topic prefixes of the configured namespaces, such as `chat:` for the namespace `chat`. If a user who is not
+    /// an admin creates a topic with one of these prefixes, its default owner is ``serverUser``.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {
@@ -110,8 +110,10 @@ package struct CentrifugoNamespace: Sendable {
 package protocol CentrifugoAuthority: AnyObject, Sendable {
     var settings: CentrifugoSettings { get }
 
-    /// Verifies a token's signature, audience and issuer, and returns its claims as JSON. Returns nil if authentication
-    /// is turned off on this node.
+    /// Verifies a token's signature, audience and issuer, and returns its claims as JSON.
+    ///
+    /// A node with neither authentication nor a Centrifugo configuration verifies nothing. It returns the unverified
+    /// claims if anonymous clients are admins, and nil otherwise.
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]?
 
     /// Returns the client's identity and permissions. `claims` are those of its connection token, or nil if it sent no

@@ -116,8 +116,8 @@ struct LensesAnswer {
 
     /// Writes a row's `key` and `value`.
     ///
-    /// If the row has exactly one column with the role `.key`, that column becomes `key`, which is omitted if null. The
-    /// remaining columns make up `value`:
+    /// If the row has exactly one column with the role `.key`, that column becomes `key`, which is omitted if null. If
+    /// it has several, as in a join, none of them is written. The other columns make up `value`:
     /// - A single column that holds a whole message, as in `SELECT *`, is written as it is.
     /// - Otherwise `value` is an object with one field per column. Columns that hold whole messages are flattened into
     ///   it.

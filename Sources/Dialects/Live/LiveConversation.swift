@@ -4,7 +4,7 @@ import Model
 
 /// One client's conversation in the JSON protocol at `/live`: requests are `{"id"?, "method", "attributes"}`.
 ///
-/// The protocol's reference page describes the messages. It omits these details:
+/// The protocol's reference page describes the messages. Some details are easy to miss:
 /// - Methods such as `get-topic`, `destroy-topic` and `publish` accept up to 100 topics and send one response for each.
 ///   `create-topic` accepts only one topic.
 /// - If the node ends a subscription (the topic is deleted, or the client may no longer read it), it sends
@@ -12,7 +12,7 @@ import Model
 /// - Errors that belong to no request, such as an exceeded rate limit, are `{"type":"error","error","code"}`.
 /// - If the client must still authenticate, the node's first message has `authenticateWithinMs`. The client must send
 ///   `auth` first, and wait for the response before it sends other requests.
-/// - If a message is not a valid request, `method` is `""` in the response.
+/// - If the node cannot read a message's method, `method` is `""` in the response.
 /// - In a batch, every request gets a response, so `ack: none` is treated as `ack: accepted`. If a request names
 ///   several topics, the batch's reply contains one response for each topic.
 /// - An anonymous user's name is `""`.

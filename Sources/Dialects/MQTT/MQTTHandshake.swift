@@ -5,8 +5,8 @@ import Model
 package struct MQTTSettings: Sendable {
     /// The longest time that a session is kept without a connection; default 7 days.
     package var sessionExpiry: Duration = .seconds(7 * 86_400)
-    /// The longest keep-alive that an MQTT 5 client gets; default 60 s. If a client requests more, CONNACK tells it to
-    /// use this value.
+    /// If an MQTT 5 client requests a longer keep-alive than this, CONNACK tells it to use this value; default 60 s.
+    /// The node still enforces only the keep-alive that the client requested.
     package var keepAlive: Duration = .seconds(60)
     /// The time limit from opening a connection until the node sends CONNACK; default 10 s.
     package var connectLimit: Duration = .seconds(10)
@@ -15,8 +15,9 @@ package struct MQTTSettings: Sendable {
 
     /// The default settings for a topic that an MQTT client creates.
     ///
-    /// The topic keeps each message for ``sessionExpiry``, which is how long the node keeps the session of a
-    /// disconnected client. No MQTT client needs older messages, because MQTT has no way to read history.
+    /// Unless the operator has configured a retention, the topic keeps each message for ``sessionExpiry``. That is the
+    /// longest time that a disconnected client's session lasts. No MQTT client needs older messages, because MQTT has
+    /// no way to read history.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))

@@ -82,8 +82,8 @@ extension MQTTPacket.Publish {
 }
 
 extension EventEncoding {
-    /// Encodes an event as a QoS 0 PUBLISH. The bytes are shared by all QoS 0 subscriptions that use this MQTT version
-    /// and have no options.
+    /// Encodes an event as a QoS 0 PUBLISH. The bytes are shared by all subscriptions that use this MQTT version and
+    /// the broker's fan-out (see ``MQTTSubscriptions``).
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
             let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }

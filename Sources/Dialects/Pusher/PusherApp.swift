@@ -6,8 +6,8 @@ package final class PusherApp: Sendable {
     package let settings: Settings
     /// Encodes messages as the events of this app.
     let encoding: EventEncoding
-    /// The identity of clients that have not signed in. It has no role, so these clients can use only topics that
-    /// explicitly grant them access.
+    /// The identity of clients that have not signed in. It has no role. Instead, each subscription grants the client
+    /// access to that one channel.
     let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
 
     /// Topics that a Pusher app creates get this name as their owner and as their group.

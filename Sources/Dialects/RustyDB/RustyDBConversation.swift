@@ -11,8 +11,8 @@ import Model
 ///
 /// RustyDB's documentation leaves some details open. Roost handles them as follows:
 /// - The server sends no greeting. A `pong` has the id of its `ping`.
-/// - Events are `data` messages whose `status` is `event`. The other values of `status` are `gap`, `cursor`, `metrics`,
-///   `auth_expiring` and `draining`.
+/// - Events are `data` messages whose `status` is `event`. Notices are `data` messages too. Their `status` is `gap`,
+///   `cursor`, `metrics`, `auth_expiring` or `draining`.
 /// - If a subscription has no id, the client ends it by listing the same topics in `unsubscribe`.
 /// - The server refuses a `subscribe` whose id is already in use.
 package final class RustyDBConversation: Dialect {

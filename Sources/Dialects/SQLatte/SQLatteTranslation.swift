@@ -38,8 +38,8 @@ enum SQLatteTranslation {
         return sql
     }
 
-    /// Returns the error that the client gets when a translation is refused. SQLatte's users do not know about topics,
-    /// so an error about a missing or unanswered `$query/translate` topic becomes "no translator is connected".
+    /// Returns the error that the client gets when a translation is refused. SQLatte's users do not know about topics.
+    /// So if the topic `$query/translate` is missing or has no responder, the error says "no translator is connected".
     static func refusal(_ refusal: Refusal) -> Refusal {
         switch refusal {
         case .topicUnknown, .requestFailed(.nobody):

@@ -209,8 +209,8 @@ extension Log {
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Check only the most recently deleted generation and the 64 before it. Earlier calls have already dropped the
-        // indexes of older ones.
+        // Check only the most recently deleted generation and the 64 before it. This assumes that earlier calls have
+        // dropped the indexes of older ones.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }
@@ -227,7 +227,7 @@ extension Log {
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
     }
 
-    /// Skips a range of journal positions whose records no longer exist on any node. The log marks the positions as
+    /// Skips a range of journal positions whose records a peer has reported as gone. The log marks the positions as
     /// received, so that replication can continue after them.
     package mutating func skip(_ run: AbsentRange) {
         vector.advance(run.origin, run.slot, to: run.to)

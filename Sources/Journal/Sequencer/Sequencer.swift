@@ -433,8 +433,8 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Skips a range of records that no longer exist on any node. Returns false if this node is still missing records
-    /// before that range.
+    /// Skips a range of records that a peer reports as gone, for example because they have expired. Returns false if
+    /// this node is still missing records before that range.
     package mutating func skip(_ run: Model.AbsentRange) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
@@ -593,8 +593,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// Returns a copy of this receipt, for a publisher that has sent the same message again. The publisher gets its
-    /// acknowledgement only after the record with the local sequence number `sequence` is stored.
+    /// Returns a copy of this receipt, for a publisher that has sent the same message again. If the publisher waits
+    /// until its message is stored, it waits for the record with the local sequence number `sequence`.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

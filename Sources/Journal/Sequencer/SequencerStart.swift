@@ -80,8 +80,8 @@ package struct SequencerSettings: Sendable {
     /// with a long key or many readers counts as several rows: see ``RowSize``.
     ///
     /// The limit is soft, so that one user who fills the tables cannot block all other users. Once the limit is
-    /// reached, each user may add another 5% (50,000 rows by default). The total can exceed the limit by at most 25%
-    /// (250,000 rows).
+    /// reached, each user may add another 5% (50,000 rows by default), until the total is 25% above the limit. Rows
+    /// from peers are always accepted.
     package var rows = 1_000_000
     /// The memory limit for the names of deleted topics, in bytes; nil means no limit. When the names exceed this
     /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic

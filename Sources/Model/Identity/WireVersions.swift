@@ -61,9 +61,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let consumerRights: UInt8 = 10
     /// The first wire version in which presence entries and requests say which version of the topic the sender knows.
     package static let topicVersions: UInt8 = 11
-    /// The first wire version in which a dead-letter topic can be deleted and then created again with a new generation
-    /// number. In earlier versions, it always has the same generation as its source topic. See
-    /// ``DeadLetterGeneration``.
+    /// The first wire version in which a dead-letter topic takes a spare generation number when it is deleted and
+    /// created again. ``DeadLetterGeneration`` explains spare numbers.
     package static let spareGenerations: UInt8 = 11
     /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12

@@ -43,7 +43,8 @@ package struct NumberedRead: Sendable {
         /// - `current` is the node's id and its current epoch.
         /// - `restart` is the local sequence number of the last record before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
-        /// After the message that has this receipt. Used to read right after a publish.
+        /// After the message that has this receipt. The read returns only that message's number, and no messages. Used
+        /// right after a publish.
         case message(Receipt)
     }
 

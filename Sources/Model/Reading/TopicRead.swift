@@ -37,7 +37,8 @@ package struct TopicRead: Sendable {
         /// - Records up to `after` are skipped.
         /// - Reading starts only when this node's log contains all records up to `through`.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
-        /// Reads messages in timestamp order, starting after `since`. If `since` is nil, reads the newest messages.
+        /// Reads messages in timestamp order, starting at the position `since`. If `since` is nil, reads the newest
+        /// messages.
         ///
         /// To get the previous page, set `before` to the stamp (time and origin) of the oldest message that you have.
         /// This works even if that message has been deleted since.
@@ -127,7 +128,8 @@ package struct TopicPage: Sendable {
     /// - `resolve`: the position from which the reader starts.
     /// - `history`: the position after the last message of this page.
     package var cursor: Cursor
-    /// How far the reader has got in this node's log, as a local sequence number. Used only in the mode `following`.
+    /// How far the read has got in this node's log, as a local sequence number. In the mode `following`, pass it as
+    /// `after` in the next read. In all other modes, it is the end of the log at the time of the read.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool

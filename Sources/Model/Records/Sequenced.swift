@@ -137,8 +137,8 @@ package struct Receipt: Equatable, Sendable {
     package let partition: Partition
     package let offset: UInt64
     package let time: HybridTime
-    /// The local sequence number of the record that must be durable before the publish is acknowledged. It is 0 if the
-    /// message is a duplicate and the original is already durable.
+    /// The local sequence number of the record that must be durable before the publish is acknowledged. It is 0 for a
+    /// duplicate whose original was already in the log when this node started.
     package let sequence: UInt64
     /// Whether the message is a duplicate. If so, the partition, offset and time are those of the original.
     package let isRepeat: Bool

@@ -26,8 +26,8 @@ package enum PurgeRecord: Hashable, Sendable {
     /// The purge has begun. From now on, nodes keep only a hash of each deleted topic's name, whether the topic was
     /// deleted before or after this record.
     case begun
-    /// The fingerprint of a deleted topic's name, and the last generation that was deleted. Only snapshots contain this
-    /// record.
+    /// The fingerprint of a deleted topic's name, and the last generation that was deleted. Only snapshots and
+    /// checkpoints contain this record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 

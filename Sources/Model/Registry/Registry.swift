@@ -107,8 +107,9 @@ package struct Registry: Equatable, Sendable {
 
     /// When a schedule was created; zero if the schedule was removed.
     ///
-    /// You can safely compare this time with a topic's creation time. If the node already knew the topic when it
-    /// created the schedule, the topic's time is earlier.
+    /// You can compare this time with a topic's creation time. If the node already knew the topic when it created the
+    /// schedule, the topic's time is earlier. This holds as long as the nodes' clocks differ by less than
+    /// ``HybridClock/maximumDrag``.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
         return entry.stamp.time

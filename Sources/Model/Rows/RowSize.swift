@@ -44,9 +44,9 @@ package enum RowSize {
 
     /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The weight never increases when a client deletes the row, removes readers or changes the value. Such a write
-    /// copies the current readers to the list of former readers. The weight already includes the memory for this copy,
-    /// even before the copy is made.
+    /// The weight never increases when a client deletes the row, changes its value, or removes names from its list of
+    /// readers. Such a write copies the current readers to the list of former readers. The weight already includes the
+    /// memory for this copy, even before the copy is made.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

@@ -4,8 +4,8 @@ package struct RowVersion: Equatable, Sendable {
     /// The row's revision number, starting at 1. The node that accepts a write takes the row's highest known revision
     /// and adds 1. It adds more if the write revokes access: see ``RevisionStep``.
     ///
-    /// A write is stored twice if the publisher retries it on another node, or on a node that has restarted. The second
-    /// copy gets revision 0, so that it cannot replace the first.
+    /// A node sometimes stores a retried write again, although it has the original (see ``Draft/needsOwnRecord``). That
+    /// copy gets revision 0, so that it cannot replace the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?

@@ -44,7 +44,8 @@ extension String {
 /// Cached results of normalizing a topic name or filter to Unicode Normalization Form C.
 ///
 /// Swift normalizes a string each time it hashes or compares it. That takes 30 µs for a name full of combining marks,
-/// and sorting such names would block a thread for seconds. With this cache, each name is normalized only once.
+/// and sorting such names would block a thread for seconds. With this cache, each name is hashed only once, and names
+/// that are already normalized are sorted by their bytes.
 struct NormalForm: Sendable {
     /// The hash of the normalized text. It differs from process to process.
     let hash: UInt32

@@ -192,7 +192,8 @@ extension Event {
         hasher.combine(user)
         hasher.combine(messageID)
         // Hash the content too, because a client may use the same id for different messages, for example if its ids
-        // come from a simple counter. Skip the content if a node generated the id, because such ids are unique.
+        // come from a simple counter. Skip the content if the broker itself published the message, because its ids are
+        // unique.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)

@@ -318,8 +318,8 @@ struct Subscriptions {
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
             // The node keeps one read position for all of this client's subscribers to the topic. A `subscribe` without
-            // `since` would move that position to the end, and the other subscribers would miss messages. So send
-            // `get-topic` instead, to learn the newest offsets. The new subscriber starts at those offsets.
+            // `since` would return that position, which may lag behind, so the new subscriber could get old messages.
+            // Send `get-topic` instead, to learn the newest offsets. The new subscriber starts at those offsets.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {

@@ -11,7 +11,8 @@ package let connectTimeout = TimeAmount.seconds(10)
 public enum TrustedAuthorities: Sendable, Equatable {
     /// The authorities that the system trusts.
     case system
-    /// The certificates in a PEM file. To trust a node directly, put the node's own certificate in the file.
+    /// The certificates in a PEM file. To trust a node that has a self-signed certificate, put that certificate in the
+    /// file.
     case file(String)
 }
 

@@ -96,7 +96,8 @@ package struct Authentication: Sendable {
     /// Whether anonymous requests with this `Host` header are accepted. They are accepted in three cases:
     ///
     /// - The host is listed in ``hosts``, or is an IP address or `localhost`.
-    /// - The request comes from a web page whose origin is allowed.
+    /// - The request comes from a web page whose origin is a loopback address or is allowed by ``origins``. It is not
+    ///   enough that the origin matches the `Host` header.
     /// - The request has no `Origin` header (the client is not a web page), and the host name has no dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }

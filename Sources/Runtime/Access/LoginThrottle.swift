@@ -15,8 +15,8 @@ package struct LoginThrottle: Sendable {
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// How long a failure counter is kept after its last failure. It can be dropped sooner if there are too many
-    /// counters (see `capacity`).
+    /// The minimum time for which a failure counter is kept after its last failure. It is dropped sooner only after a
+    /// successful login, or if there are too many counters (see `capacity`).
     package static let failureLifetime: Duration = .seconds(900)
     /// The maximum number of failure counters in each of the two tables, `recent` and `older`. When `recent` is full,
     /// it replaces `older`, and a new `recent` starts empty.

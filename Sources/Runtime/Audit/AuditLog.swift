@@ -20,11 +20,11 @@ package final class AuditLog: Sendable {
     private let quota = Mutex(AuditQuota())
     private let early = Mutex<EarlyEntries?>(nil)
 
-    /// Copies of the first audit entries after startup, kept in case the originals are deleted.
+    /// Copies of the first entries that this node wrote after it created the topic `$audit`.
     ///
-    /// Suppose the cluster deleted the topic `$audit` while this node was down. After startup, the node still writes
-    /// new entries to that topic. Then it learns of the deletion and deletes the topic too. The copies let it write the
-    /// new entries again.
+    /// A node that has just joined may not know yet that the cluster has deleted `$audit`. It creates the topic and
+    /// writes entries to it. Then it learns of the deletion and deletes its own topic too. The copies let it write
+    /// those entries again.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -56,7 +56,7 @@ package final class AuditLog: Sendable {
     ///
     /// - Write summaries to the topic `$audit`. When a user exceeds the audit quota, the user's further actions are
     ///   only counted. A summary reports that count.
-    /// - If `$audit` was deleted while this node was down, write the entries since startup again. See `EarlyEntries`.
+    /// - If `$audit` was deleted soon after this node created it, write the lost entries again. See `EarlyEntries`.
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
@@ -104,10 +104,8 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Writes the audit entries in `early` again if they were lost.
-    ///
-    /// Just after startup, this node may not know yet that `$audit` was deleted. Entries that it writes to the deleted
-    /// topic are lost, so it keeps copies in `early`.
+    /// Writes the entries in `early` again if `$audit` was deleted after this node created it. Otherwise, drops the
+    /// copies once they are 10 minutes old.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

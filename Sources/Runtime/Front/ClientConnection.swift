@@ -114,7 +114,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         if !requests.isEmpty { loop.submit(requests) }
     }
 
-    /// Runs a request that takes a right away (``Dialect/isRevocation(_:)``). It does not wait for other requests.
+    /// Runs a request that revokes one of the client's rights (``Dialect/isRevocation(_:)``). It does not wait for
+    /// other requests.
     func revoke(with request: Request) {
         guard let connection, stage == .open else { return }
         if case .unsubscribe(let filters) = request.command {
@@ -316,7 +317,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         }
     }
 
-    /// Closes the connection when everything is sent, or after `closeTimeout`.
+    /// Closes the connection when everything is sent, or after `timeouts.close`.
     func closeAfterWrites() {
         guard let transport else { return }
         stage = .ending
@@ -324,7 +325,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         closeLater()
     }
 
-    /// Closes the connection after `closeTimeout`. The delay gives the client time to answer a close frame.
+    /// Closes the connection after `timeouts.close`. The delay gives the client time to answer a close frame.
     func closeLater() {
         guard transport != nil, closeTimer == nil else { return }
         let delay = loop.settings.timeouts.close.timeAmount

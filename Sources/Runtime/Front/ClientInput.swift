@@ -25,7 +25,7 @@ package struct ClientInput<Request> {
         /// causes:
         ///
         /// - The client has sent many messages that give the broker no work, such as pings (``NoOpMessages``).
-        /// - The client's next request must wait until the event loop has applied recent topic changes.
+        /// - The client's next request may change a topic, and some event loop has a long backlog of topic changes.
         package static var rest: Self { Self(rawValue: 16) }
     }
 

@@ -41,7 +41,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var dueTimer: DueTimer?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
-    /// How long the node stops reading from a client that has sent many messages that give the broker no work, such as
+    /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)
     /// How much time the ``InputScheduler`` has recently spent on this connection.

@@ -62,7 +62,7 @@ package struct FrontCounters: Equatable, Sendable {
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }
-    /// The number of refused WebSocket upgrades and event streams, by reason.
+    /// The number of refused WebSocket upgrades, event streams and plain TCP connections (such as MQTT), by reason.
     package var refused = Tally<UpgradeRefusalReason>()
 
     package init() {}

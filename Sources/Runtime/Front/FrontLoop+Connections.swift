@@ -52,8 +52,8 @@ package struct ConnectionSearch: Sendable {
         case queue, rate, subscriptions
     }
 
-    /// The maximum number of connection table entries that one request scans on an event loop. This limits how long the
-    /// loop is blocked.
+    /// The maximum number of connection table entries that an event loop scans in one go. This limits how long the loop
+    /// is blocked.
     static let scanLimit = 10_000
 }
 

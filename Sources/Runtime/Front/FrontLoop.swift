@@ -184,7 +184,7 @@ package final class FrontLoop {
     }
 
     /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). If the session
-    /// that asked for the job has closed, the job is dropped. If no session asked for the job, it starts at once.
+    /// that waits for the job has closed, the job is dropped. A job that is not tied to a session starts at once.
     func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
@@ -217,7 +217,7 @@ package final class FrontLoop {
 
     /// Submits requests in order, and stops at the first one that must wait. A request waits in two cases:
     /// - This event loop must first deliver earlier records.
-    /// - The request changes a topic, and some loop is still applying earlier changes.
+    /// - The request may change a topic, and some loop has a long backlog of topic changes.
     ///
     /// - Parameters:
     ///   - arrival: omit this parameter for new requests. For a retry, pass the sequence number that `postpone`

@@ -11,8 +11,8 @@ package struct FrontPort: Sendable {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// How far this node's records have been replicated, as a local sequence number. A majority of the replicas have
-    /// all records up to this number on disk.
+    /// How far the records that were published on this node have been replicated, as a local sequence number. A
+    /// majority of the replicas have these records on disk up to this number.
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
@@ -205,8 +205,8 @@ package struct FrontPort: Sendable {
         } ?? FrontFigures()
     }
 
-    /// Starts to move the loop's clients to other nodes. Their connections are closed with code 1012, within the time
-    /// `window`.
+    /// Starts to move the loop's clients to other nodes. Each move begins within `window`, and ends by closing the
+    /// connection with code 1012.
     package func drain(within window: Duration, nodes: [String]) async {
         _ = await ask { $0.drain.startNodeDrain(of: $0.sessions.clients, within: window, nodes: nodes) }
     }

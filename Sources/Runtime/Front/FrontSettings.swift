@@ -56,8 +56,8 @@ package struct FrontSettings: Sendable {
         package var exemptAddresses = AddressBlock.loopback
         /// Proxies whose `X-Forwarded-For` is trusted. Default none.
         package var trustedProxies: [AddressBlock] = []
-        /// Maximum number of WebSocket upgrades per second, or nil for no limit. Further ones are refused with 503 and
-        /// a retry delay. Default 5,000.
+        /// Maximum number of WebSocket upgrades per second, or nil for no limit. New event streams and MQTT connections
+        /// count too. Further upgrades are refused with 503 and a retry delay. Default 5,000.
         package var upgradesPerSecond: Int? = 5_000
         /// How many upgrades the node accepts in a burst. Default 10,000.
         package var upgradeBurst = 10_000

@@ -9,8 +9,8 @@ import WebSocket
 /// upgrade by the same rules as the ``Sniffer``. On acceptance, a ``ClientConnection`` replaces the relay. After a
 /// refusal, the connection closes or goes on serving HTTP, depending on the reason.
 ///
-/// The relay reads from the socket only when the HTTP handlers ask for more data. It therefore buffers at most one
-/// request head plus the bytes of one socket read.
+/// The relay reads from the socket only when more data is needed. So it normally buffers at most one request head plus
+/// the bytes of one socket read. But when the client closes its side, all remaining input arrives at once.
 ///
 /// One socket read can contain thousands of chunks or upgrades. If the loop has no time for them, the input stays
 /// buffered, and the relay waits for its turn in the ``InputScheduler``.
@@ -29,8 +29,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// handlers were started.
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
-    /// Received bytes that have not been passed on yet. They are either an incomplete request head, or an upgrade
-    /// request and all bytes after it.
+    /// Received bytes that have not been passed on yet. They are an incomplete request head, an upgrade request and all
+    /// bytes after it, or input that waits because of `pipelineLimit` or the ``InputScheduler``.
     private var held = ByteBuffer()
     private var hasPassedBytes = false
     private var isInputClosed = false
@@ -123,8 +123,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         // the connection instead.
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
-        // The client has closed its side, so an upgrade is no longer possible. Answer only the requests that have
-        // already arrived. If those requests are still waiting for the `InputScheduler`, do not stop yet: `endTurn`
+        // The client has closed its side, so an upgrade is no longer possible. Answer only the requests that the HTTP
+        // handlers already have. But if input is still waiting for the `InputScheduler`, do not stop yet: `endTurn`
         // will call `stopAcceptingRequests`.
         if !isScheduled || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()

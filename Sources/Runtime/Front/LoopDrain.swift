@@ -28,15 +28,15 @@ final class LoopDrain {
         return operatorMoves == nil || isConsole ? nil : .unavailable("\(OperatorDrain.reason): use another one")
     }
 
-    /// Refuses new clients, and moves the connected clients to other nodes. Each client moves at a random time before
-    /// `window` has passed. See ``ClientConnection/move(retryAfter:nodes:)``.
+    /// Refuses new clients, and moves the connected clients to other nodes. Each client starts to move at a random time
+    /// within `window`. See ``ClientConnection/move(retryAfter:nodes:)``.
     func startNodeDrain(of clients: some Sequence<ClientConnection>, within window: Duration, nodes: [String]) {
         isNodeDraining = true
         _ = scheduleMoves(of: clients, within: window, nodes: nodes)
     }
 
-    /// Undoes ``startNodeDrain(of:within:nodes:)``, so that the loop accepts clients again. If an operator has also
-    /// started a drain, that drain continues.
+    /// Accepts clients again after ``startNodeDrain(of:within:nodes:)``. Moves that are already scheduled still happen.
+    /// If an operator has also started a drain, that drain continues.
     func endNodeDrain() { isNodeDraining = false }
 
     /// Moves the clients to other nodes, like ``startNodeDrain(of:within:nodes:)``. But admin consoles stay connected,
@@ -47,7 +47,7 @@ final class LoopDrain {
     }
 
     /// Cancels the drain that an operator started, if there is one. A drain moves clients to other nodes. The clients
-    /// that have not moved yet stay on this node.
+    /// that have not started to move stay on this node.
     func cancelOperatorDrain() {
         for move in operatorMoves ?? [] { move.cancel() }
         operatorMoves = nil

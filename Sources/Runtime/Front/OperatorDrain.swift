@@ -33,7 +33,7 @@ package final class OperatorDrain: Sendable {
         }
     }
 
-    /// Accepts clients again. Clients that have not moved yet stay connected.
+    /// Accepts clients again. Clients that have not started to move stay connected.
     func cancel() {
         state.withLock { isActive in
             isActive = false

@@ -4,9 +4,9 @@ import WebSocket
 
 /// Reads the first bytes of a new connection, detects the protocol, and chooses a handler for it.
 ///
-/// The sniffer itself accepts WebSocket upgrades and event streams, without creating any HTTP handlers. Other HTTP
-/// requests, including invalid ones, go unchanged to an ``HTTPRelay``. The relay also handles later upgrades on that
-/// connection.
+/// The sniffer itself accepts WebSocket upgrades and event streams, without creating any HTTP handlers. It also refuses
+/// request heads that are too large. Other HTTP requests, including invalid ones, go unchanged to an ``HTTPRelay``. The
+/// relay also handles later upgrades on that connection.
 ///
 /// MQTT is recognized by its first bytes, which never start a valid HTTP request.
 final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReader {

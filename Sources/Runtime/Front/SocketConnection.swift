@@ -32,7 +32,7 @@ final class SocketConnection: DuplexConnection {
         return bytes.count
     }
 
-    /// Stops sending, but keeps reading and discarding the client's input for up to `closeTimeout`. If the socket
+    /// Stops sending, but keeps reading and discarding the client's input for up to `timeouts.close`. If the socket
     /// closed while input was still arriving, TCP would reset the connection, and the client could lose the node's last
     /// message.
     override func close(code: UInt16, _ reason: String) {

@@ -28,7 +28,7 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
 }
 
 /// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock follows
-/// after a delay (see ``Calendar``). Reading the time takes a lock only during that delay.
+/// after a delay (see ``Calendar``). Reading the time normally takes no lock.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
@@ -38,8 +38,8 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// How many milliseconds the system clock may differ from the expected time. A larger difference means that the
-    /// clock has jumped. The expected time is the monotonic time plus `offset`.
+    /// How many milliseconds the system clock may differ from the expected time, which is the monotonic time plus
+    /// `offset`. If the difference is larger, ``Calendar`` decides whether the clock has jumped.
     private static let drift: Int64 = 250
 
     private init() {

@@ -205,7 +205,7 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: The end
 
-    /// Sends a ping. But if an earlier ping has gone unanswered for `pongTimeout`, closes the connection. Any input
+    /// Sends a ping. But if an earlier ping has gone unanswered for `timeouts.pong`, closes the connection. Any input
     /// from the client counts as an answer.
     override func ping() {
         // Skip the ping while reading is paused, because the node would not see the pong.
@@ -222,7 +222,7 @@ final class WebSocketConnection: DuplexConnection {
 
     override var answersPings: Bool { true }
 
-    /// Sends an extra ping that carries `number`, outside the regular ping schedule. `pongTimeout` does not apply to
+    /// Sends an extra ping that carries `number`, outside the regular ping schedule. `timeouts.pong` does not apply to
     /// this ping.
     override func ping(_ number: UInt64) {
         var frame: [UInt8] = []
@@ -237,7 +237,7 @@ final class WebSocketConnection: DuplexConnection {
 
     override func close(code: UInt16, _ reason: String) { close(CloseCode(rawValue: code), reason) }
 
-    /// Sends a close frame, and waits for the peer's answer for up to `closeTimeout`.
+    /// Sends a close frame, and waits for the peer's answer for up to `timeouts.close`.
     private func close(_ code: CloseCode, _ reason: String) {
         guard stage == .open else { return }
         let code = CloseCode(rawValue: dialect.closeCode(for: code.rawValue, reason: reason))
@@ -260,7 +260,7 @@ final class WebSocketConnection: DuplexConnection {
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
         discardBacklog()
         if stage == .open { writeClose(code, "") }
-        // The channel may still have unsent output. Wait for it to be sent, but no longer than `closeTimeout`.
+        // The channel may still have unsent output. Wait for it to be sent, but no longer than `timeouts.close`.
         closeAfterWrites()
     }
 

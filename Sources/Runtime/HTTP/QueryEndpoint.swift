@@ -7,7 +7,7 @@ import NIOCore
 
 /// `POST /api/v1/query`: runs one SQL query and streams its result.
 ///
-/// The response is `{"success":true,"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null}}`.
+/// The response is `{"data":{"columns":[…],"rows":[[…],…],"row_count":n,"limit":null},"success":true}`.
 ///
 /// - If a limit stopped the query early, the `limit` field describes it in a sentence.
 /// - If the query fails after some rows were sent, the response omits `limit` and ends with `"success":false` and

@@ -27,8 +27,9 @@ package struct ClusterStatus: Sendable, Equatable {
         /// The address at which clients connect without TLS. With TLS, they use `tlsListen`.
         package let listen: HostPort?
         package let tlsListen: HostPort?
-        /// The replication lag: how many of this node's records the member has not confirmed yet. It is 0 if the member
-        /// is this node, and nil if the two have never been connected.
+        /// The replication lag: how far the member is behind in syncing this node's records to its disk. The value is a
+        /// difference between two local sequence numbers. It is 0 if the member is this node. It is nil if the two have
+        /// never been connected, or if the member has left.
         package let lag: UInt64?
         /// Whether this node is connected to the member.
         package let isConnected: Bool

@@ -343,8 +343,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     /// Wraps the shared sequencer for use by the control plane.
     ///
-    /// - Parameter skipped: called with each range of records that are lost on all nodes. It must pass the range on to
-    ///   the log.
+    /// - Parameter skipped: called with each range of records that this node skips because a peer no longer has them.
+    ///   They have expired, were removed by compaction, or were lost. The closure must pass the range on to the log.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped

@@ -14,7 +14,7 @@ import Synchronization
 final class QueryJob: QueryHandle, @unchecked Sendable {
     /// The time after which collected rows are sent even if they do not fill a chunk: 200 ms.
     private static let flushDelay: Duration = .milliseconds(200)
-    /// The maximum number of result rows that a live query keeps for comparison with its next result.
+    /// The maximum number of distinct result rows that a live query keeps for comparison with its next result.
     private static let rememberedRows = 10_000
     /// The size above which a result row counts towards the query's memory limit: 2 MiB of JSON. Smaller rows do not
     /// count, because the chunk size already limits their memory.
@@ -209,8 +209,9 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return execution
     }
 
-    /// Asks the worker process for more rows, and waits for its answer. The worker returns no more rows than fit in the
-    /// current chunk of the result. Before asking, this method sends the client any rows that have waited long enough.
+    /// Asks the worker process for more rows, and waits for its answer. The worker pauses at the latest when the
+    /// current chunk of the result is full. Before asking, this method sends the client any rows that have waited long
+    /// enough.
     private func advance(_ execution: QueryExecution) throws(QueryStop) {
         guardian.yieldTurn()
         try guardian.check()

@@ -47,12 +47,13 @@ final class QueryThreads: Sendable {
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
 /// A query needs a *turn* (a time slice) to run. It can give up its turn only when its worker process sends a report,
-/// or when it has read another MiB of messages. That can take long, so a query that has waited for `timeout` starts
-/// anyway.
+/// or when it has read another MiB of messages. That can take long, so a turn that has lasted for `timeout` goes to a
+/// waiting query anyway.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long a query waits for its turn at most. After that, it starts anyway and runs alongside the other queries.
+    /// How long a query can keep its turn while others wait. After that, a waiting query gets the turn, and both
+    /// queries run side by side.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {

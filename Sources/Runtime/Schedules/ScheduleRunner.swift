@@ -106,8 +106,8 @@ final class ScheduleRunner: Sendable {
     private func fire(_ firing: Scheduler.Firing, _ plan: Plan) async {
         let before = generations(of: plan.topics, for: firing.schedule)
         var outcome = await attempt(firing, plan)
-        // Retry temporary failures for up to `Scheduler.misfireWindow` after the scheduled time. The message has an id,
-        // so retries cannot publish it twice.
+        // If publishing fails temporarily, retry for up to `Scheduler.misfireWindow` after the scheduled time. The
+        // message has an id, so retries cannot publish it twice. Queries are not retried.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isRetried,
             engine.settings.clock().wall < firing.due + Scheduler.misfireWindow
         {

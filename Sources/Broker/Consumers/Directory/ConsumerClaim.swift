@@ -3,13 +3,15 @@ import Model
 /// One attempt to collect a consumer's newest record from all reachable nodes. Such an attempt is called a *claim*.
 ///
 /// A node makes a claim before it opens a consumer, and before it cleans up after a failed node. The claim needs
-/// answers from a majority of the nodes. Normally, every acknowledged write is also stored on a majority. Any two
-/// majorities overlap, so at least one answer contains the latest acknowledged write.
+/// answers from a majority of the nodes, unless it opens a consumer that neither loads nor saves a position. Normally,
+/// every acknowledged write is also stored on a majority. Any two majorities overlap, so at least one answer contains
+/// the latest acknowledged write.
 ///
 /// This guarantee does not hold if the number of nodes is greater than the setting `replicas`. For example, with 5
 /// nodes and `replicas: 3`, a write may be on only 2 nodes. The other 3 form a majority that has not seen it.
 struct ConsumerClaim {
-    /// How long to wait before asking an unreachable node again.
+    /// How often a running claim is retried. A retry asks the nodes that have become reachable, and repeats any request
+    /// that was lost.
     static let retry: Duration = .milliseconds(250)
     /// How long this node waits for an answer from a node that seems to be reachable.
     private static let reachableNodeTimeout: Duration = .seconds(3)

@@ -49,8 +49,8 @@ package struct ConsumerDirectory {
     /// so they cannot use up this one and keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// The writes made since the last call of `drainWrites`. `holder` is the address of the open consumer that must be
-    /// notified once the write is replicated.
+    /// The writes that an open consumer waits for, collected since the last call of `drainWrites`. `holder` is the
+    /// address of that consumer. It must be notified once the write is replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
@@ -68,10 +68,10 @@ package struct ConsumerDirectory {
         loader = ConsumerTableLoader(settings: settings)
     }
 
-    /// Returns the writes that the directory has made since the last call. Call this after each input to the directory.
+    /// Returns the directory's new writes that a consumer waits for. Call this after each input to the directory.
     ///
-    /// For each write, `holder` is the address of the consumer that waits for it. The caller must notify that consumer
-    /// once the write is replicated.
+    /// For each write, `holder` is the address of the waiting consumer. The caller must notify that consumer once the
+    /// write is replicated.
     package mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }

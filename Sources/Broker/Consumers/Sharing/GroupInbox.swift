@@ -14,7 +14,7 @@ package struct GroupInbox {
     package enum Outcome {
         case queued
         /// The inbox has no room for this delivery to a member. The caller must send `answer` to the dispatcher. The
-        /// dispatcher then retries the delivery after a short pause.
+        /// dispatcher then pauses that member briefly, and assigns the message again.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)
         /// The inbox has no room for a member's answer to a delivery. The dispatcher never gets that answer, so it
         /// repeats the delivery after the ack timeout.

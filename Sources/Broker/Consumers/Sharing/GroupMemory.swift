@@ -36,8 +36,9 @@ struct GroupMemory {
     /// The memory of all users together.
     var total: Usage { users.values.reduce(.zero, +) }
 
-    /// Charges a dispatcher's memory to the user in `candidates` who has the most room left. If `candidates` is empty,
-    /// nobody is charged.
+    /// Charges a dispatcher's memory to one of the users in `candidates`. Users who still have room for read positions
+    /// come first. Among them, the user with the fewest bytes of messages is chosen. If `candidates` is empty, nobody
+    /// is charged.
     mutating func assign(_ id: ConsumerID, toOneOf candidates: [String], limit: Usage) {
         let usage = remove(id)
         func rank(_ user: String) -> (Int, Int, String) {

@@ -12,7 +12,7 @@ struct UserShares {
     /// Whether the group's filter has a wildcard.
     ///
     /// The users of a wildcard group may work on unrelated topics, so one user must not fill the group's whole window.
-    /// Two extra limits therefore apply to each user's unacknowledged deliveries:
+    /// Instead of the group's total limit, two limits therefore apply to each user's unacknowledged deliveries:
     ///
     /// - Count: half of the room that the other users have left in the window.
     /// - Size: half of the window's byte limit.

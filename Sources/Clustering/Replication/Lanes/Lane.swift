@@ -99,8 +99,8 @@ struct Lane {
         if frame.credit > 0 { lastCredit = now }
     }
 
-    /// Checks whether the peer has missed any of this node's announcements. Missed announcements must be sent again.
-    /// `interest` and `presence` are the latest versions that the peer says it has received.
+    /// Checks whether the peer has lost its copy of this node's subscription filters or presence list. A lost list is
+    /// sent again. `interest` and `presence` are the versions that the peer says it has; 0 for none.
     mutating func compareAnnouncements(
         interest: UInt64, presence: UInt64?, interval: Duration, at now: MonotonicTime
     ) {

@@ -10,8 +10,8 @@ import Model
 package struct EndedRunAgreement {
     /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
-    /// The result of the most recent comparison of this node's records with those of its peers. `digest` is a hash of
-    /// the records that this node had. `isComplete` says whether all members reported the same hash.
+    /// The result of the last comparison in which all reachable peers had the same records as this node. `digest` is a
+    /// hash of those records. `isComplete` says whether all other members had reported that hash for long enough.
     private var compared: (digest: UInt64, isComplete: Bool)?
     /// When the first comparison was made.
     private var began: MonotonicTime?

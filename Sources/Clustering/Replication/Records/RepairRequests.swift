@@ -56,8 +56,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Forgets the requests sent to a peer, and the peer's answers. Call it when the peer restarts or its connection
-    /// closes, because the peer may then have different records.
+    /// Forgets the requests sent to a peer, and the peer's answers. Call it when the peer restarts, because it may then
+    /// have different records. Also call it when the peer is removed from the cluster.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
         for index in requests.indices { requests[index].forgetAnswers(of: peer) }

@@ -43,8 +43,8 @@ package struct FrameBody {
 
     /// Appends an item. If the item is too large for any frame, adds its size to ``refused`` instead.
     ///
-    /// If the refused item is a record, the frame reports it as absent. The peer then skips that record and can accept
-    /// the ones that follow.
+    /// If the refused item is a record with a position in a journal, the frame reports it as absent. The peer then
+    /// skips that record and can accept the ones that follow.
     package mutating func append(_ item: LaneItem) {
         precondition(!isFull, "the frame body is already full")
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }

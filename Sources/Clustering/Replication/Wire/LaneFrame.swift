@@ -14,7 +14,7 @@ package struct LaneFrame: Sendable {
     /// The maximum size of everything before the items, in bytes: the version and four varints.
     static let maximumHeaderBytes = 41
     /// A reserved value of ``credit`` that means "send nothing for now, but my disk works". A credit of 0 cannot be
-    /// used for this, because it means that the disk has failed.
+    /// used for this, because it means that the disk has failed or cannot keep up.
     ///
     /// Older versions of Roost treat this value as an ordinary credit of one byte. They then send one frame at a time.
     package static let pauseCredit: UInt64 = 1

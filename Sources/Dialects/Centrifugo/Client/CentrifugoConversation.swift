@@ -56,7 +56,7 @@ package final class CentrifugoConversation: Dialect {
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
         // Refuse a client with a forbidden `Origin` header now. Waiting for the `connect` command would not be safe: if
-        // authentication is turned off, that command accepts every client.
+        // authentication is turned off, that command may accept a forged token.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }

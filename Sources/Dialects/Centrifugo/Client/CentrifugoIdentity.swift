@@ -70,8 +70,8 @@ struct CentrifugoIdentity {
         return .assume(principal)
     }
 
-    /// Checks a subscription token, and returns what it grants. Returns nil if `text` is empty or authentication is
-    /// turned off.
+    /// Checks a subscription token, and returns what it grants. Returns nil if `text` is empty or the node ignores the
+    /// token.
     func grant(
         token text: String, for channel: CentrifugoChannel, at now: WallTime
     ) throws(CentrifugoError) -> CentrifugoGrant? {

@@ -115,7 +115,7 @@ indirect enum GraphQLValue: Equatable, Sendable {
     /// An object. Its members keep the order that they have in the document.
     case object([Member])
     case variable(String)
-    /// The value of a `JSON` scalar, exactly as the client sent it.
+    /// The value of a `JSON` scalar, as JSON text.
     case json([UInt8])
 
     struct Member: Equatable, Sendable {

@@ -9,7 +9,7 @@ struct GraphQLError: Error, Equatable, Sendable {
     var locations: [Location] = []
     /// The path of the field in the response; empty for errors that affect the whole request.
     var path: [PathPart] = []
-    /// The error code in `extensions`. Roost's other protocols use the same codes.
+    /// The error code in `extensions`. If the broker refused a command, this is the code of that refusal.
     var code: String
     /// Additional fields of `extensions`.
     var details: [Detail] = []

@@ -16,7 +16,7 @@ package struct MQTTSubscription: Equatable {
         var isRetainAsPublished: Bool { flags & 8 != 0 }
 
         /// Whether the subscription has QoS 0 and no option that changes its deliveries (No Local, Retain As Published
-        /// or an identifier). Plain subscriptions share one encoding of each message.
+        /// or an identifier). Only plain subscriptions can share one encoding of each message.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
         /// Whether the subscription's Retain Handling option asks for the retained messages to be sent.

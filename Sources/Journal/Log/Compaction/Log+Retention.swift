@@ -72,7 +72,7 @@ extension Log {
     /// Removes old epochs from the indexes. An epoch is one lifetime of a node's process. It is removed when all of
     /// these are true:
     ///
-    /// - The process has exited.
+    /// - The same node has started a newer epoch.
     /// - The log retains none of the epoch's messages.
     /// - The epoch's last record is older than `epochMemory`.
     private mutating func forgetEpochs(at now: WallTime) -> [Origin] {

@@ -2,8 +2,8 @@ import Model
 
 /// The lengths of the closed segments, stored in a small file.
 ///
-/// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, its length
-/// is not checked.
+/// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, recovery
+/// relies on the segment headers alone.
 ///
 /// A segment's header also holds the length of the previous segment. The file is still needed, because a segment loses
 /// that length when compaction rewrites it.

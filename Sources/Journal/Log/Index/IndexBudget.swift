@@ -82,7 +82,8 @@ package struct IndexBudget: Sendable {
     ///   whose topics take little memory are not blocked at once. See ``IndexShortage``.
     package init(limit: Int) { self.limit = limit }
 
-    /// Whether a measurement is unfinished or outdated. If so, call ``update(from:mayHaveShrunk:)`` again soon.
+    /// Whether a measurement is unfinished, or owners are blocked because of an outdated one. If so, call
+    /// ``update(from:mayHaveShrunk:)`` again soon.
     package var isMeasuring: Bool { measurement != nil || mustRepeat }
 
     private var mustRepeat: Bool { isOutdated && shortage != .nobody }

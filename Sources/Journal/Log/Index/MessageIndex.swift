@@ -40,7 +40,8 @@ package struct MessageIndex: Sendable {
 
     /// How copies of a message are recognized.
     package struct Deduplication: Sendable {
-        /// Two messages count as copies of each other only if they are at most this far apart in time.
+        /// The duplicate window. Two messages with the same ``RepeatKey`` are copies if they are at most this far apart
+        /// in time. A copy of a copy counts too (see ``DuplicateIndex``).
         let window: Duration
         /// The secret for the hashes of message keys.
         var secret: SipHash.Key

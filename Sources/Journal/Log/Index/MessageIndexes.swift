@@ -16,8 +16,8 @@ package struct MessageIndexes: Sequence, Sendable {
     var keys: [TopicGeneration] { full.keys + singles.keys }
     var values: some Sequence<MessageIndex> { lazy.map(\.value) }
 
-    /// The topics in which compaction has work to do. Topics stored as a ``SingleMessage`` never need compaction, so
-    /// they are not checked.
+    /// The topics for which ``MessageIndex/needsMaintenance`` is true. It is never true for a ``SingleMessage``, so
+    /// those topics are not checked.
     package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
     /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.

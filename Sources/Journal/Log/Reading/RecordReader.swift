@@ -17,8 +17,8 @@ struct RecordReader {
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
-    /// Whether this reader has reached its limit of 32 disk reads. Each one reads `windowSize` bytes, so the total is 4
-    /// MiB.
+    /// Whether this reader has reached its limit of 32 disk reads. Each one covers at least `windowSize` bytes, so
+    /// together they cover 4 MiB or more.
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
@@ -29,7 +29,8 @@ struct RecordReader {
         self.defersDiskReads = defersDiskReads
     }
 
-    /// Reads the record that an index entry points to, and adds it to the page. Returns false if the record is damaged.
+    /// Adds the record that an index entry points to. Returns false if the record is damaged. If disk reads are
+    /// deferred, a record that is not in memory is not read yet: only its location is added.
     mutating func add(_ entry: Entry) throws(StorageError) -> Bool {
         guard let item = try item(of: entry) else { return false }
         items.append(item)

@@ -145,7 +145,8 @@ extension Log {
     /// the index still knows that number. Otherwise, the record gets a free number from the damaged range. For example,
     /// if the damage lies between the readable records 10 and 14, the numbers 11 to 13 are free.
     ///
-    /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
+    /// A record that gets no number is returned in `left` if it may belong to another damaged segment. Otherwise it is
+    /// dropped.
     private func arrange(
         _ damage: Repairs.Damage, in segment: Segment
     ) -> (placed: [(sequence: UInt64, record: Record)], left: [Record]) {

@@ -106,7 +106,7 @@ package struct RepairCounters: Sendable, Equatable {
     package var segmentsRepaired: UInt64 = 0
     /// The number of bytes that the scrub (the background check for damage) has checked.
     package var bytesScrubbed: UInt64 = 0
-    /// How many times the background check for damage has read the whole log.
+    /// How many times the background check for damage has read all closed segments.
     package var passes: UInt64 = 0
 
     package init() {}

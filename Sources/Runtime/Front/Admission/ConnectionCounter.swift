@@ -46,7 +46,8 @@ final class ConnectionPermit: Sendable {
         self.address = address
     }
 
-    /// Counts the connection towards the limit of the address `client` as well. Returns the permit to use from now on.
+    /// Counts the connection towards the limit of the address `client`, unless this permit already has an address.
+    /// Returns the permit to use from now on.
     func countingTowards(_ client: NetworkAddress?) -> ConnectionPermit {
         guard address == nil, let client else { return self }
         _ = counter.enter(client)

@@ -5,10 +5,10 @@ import Broker
 /// All connections on a subscriber list get the same frames. So they share one batch instead of queueing the frames
 /// separately. At the next flush, each connection gets the batch with one `send`.
 ///
-/// A connection shares at most one batch at a time. Frames for that connection alone go into its private queue. A flush
-/// sends the private queue first, so a new private frame could overtake older frames in the batch. To keep the order,
-/// the loop first copies the batch's frames into the private queue, and then adds the new frame. The connection no
-/// longer shares the batch after that: it is *excluded*.
+/// A connection shares at most one batch at a time. Frames for that connection alone go into its private queue. The
+/// connection gets its private queue before the batch, so a new private frame could overtake older frames in the batch.
+/// To keep the order, the loop first copies the batch's frames into the private queue, and then adds the new frame. The
+/// connection no longer shares the batch after that: it is *excluded*.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []

@@ -11,8 +11,8 @@ import WebSocket
 /// message as a ``Notice/event(_:)``, and encodes the message itself. If the message is large, the connection shares
 /// the encoded body with other connections through the ``BodyCache``.
 package enum WireForm: Equatable, Sendable {
-    /// A WebSocket frame. It is compressed unless `window` is nil. All subscribers with the same wire form get the same
-    /// bytes.
+    /// A WebSocket frame. It may be compressed, unless `window` is nil. All subscribers with the same wire form get the
+    /// same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
     /// The encoded message without a frame, for plain TCP. All subscribers with the same encoding get the same bytes.
     case unframed(EventEncoding)

@@ -2,8 +2,9 @@ import Model
 
 /// Resolves and caches addresses. Names are looked up in the background.
 ///
-/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. So before each
-/// handshake message, the node looks up the name again, and then sends the message to every address that it finds.
+/// One DNS name often resolves to all nodes, for example the name of a Kubernetes headless service. So when the node
+/// greets a host (``GossipSocket/sendHello(to:)``), it looks up the name again. It then sends the handshake message to
+/// every address that it finds.
 final class GossipAddressBook {
     private struct Entry {
         /// The addresses in the resolver's order; empty if the name was unknown.

@@ -3,7 +3,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     /// A data frame or packet failed authentication. It may be forged or damaged. It may also be encrypted with a
     /// session key from before this node restarted.
     case forged
-    /// The frame is too short to hold a header and an authentication tag.
+    /// The frame is too short to hold a header and an authentication tag, or it is a handshake message of the wrong
+    /// length.
     case truncated
     /// The counter was used before, or is too old.
     case replayed

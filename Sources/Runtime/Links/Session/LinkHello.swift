@@ -34,7 +34,8 @@ package struct LinkHello: Equatable, Sendable {
     /// A challenge. The receiver must copy it into the `echo` field of its reply. The sender changes the challenge
     /// whenever a session between the two nodes opens or ends, so an attacker cannot reuse an old reply.
     package var ticket: UInt64
-    /// The answer to the peer's last challenge. It is nil in the first message of a handshake.
+    /// The answer to the peer's last challenge. It is nil in the first message of a handshake, unless the sender
+    /// already has a session with the peer.
     package var echo: Echo?
     /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool

@@ -99,7 +99,8 @@ final class QueryDatabase {
         ] as [(CInt, CInt)] { sqlite3_limit(handle, limit, value) }
     }
 
-    /// Makes the query report its progress to the node every few thousand SQLite instructions.
+    /// Makes SQLite call ``QueryProgress/tick()`` every few thousand instructions. That call sends the node a report if
+    /// one is due.
     private func watchProgress() {
         sqlite3_progress_handler(
             handle, Self.progressInterval,

@@ -7,7 +7,7 @@ import Glibc
 /// runs in linear time.
 ///
 /// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for a text of one megabyte.
-///   Roost replaces them with versions that give the same results but can be interrupted.
+///   Roost replaces them with versions that give the same results, and either run in linear time or can be interrupted.
 /// - `json_patch` also takes quadratic time, and is not available.
 /// - `json_set` and `json_insert` are not available, because they overflow the stack for long paths.
 /// - Functions of newer SQLite versions are not available until their running time has been measured.

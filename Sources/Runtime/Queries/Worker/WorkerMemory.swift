@@ -4,8 +4,8 @@ import Glibc
 /// Counts a worker's memory: SQLite's allocations, and the messages that are kept outside of SQLite. When the worker
 /// needs more memory, it must ask the node.
 final class WorkerMemory {
-    /// How much memory the worker requests from the node at a time: 256 KiB. The portion is large so that most
-    /// allocations need no request.
+    /// How much spare memory the worker adds to each request to the node: 256 KiB. With this reserve, most allocations
+    /// need no request.
     private static let portion = 1 << 18
     /// The object that counts SQLite's allocations. It needs no lock, because a worker has only one thread.
     nonisolated(unsafe) private static var installed: WorkerMemory?

@@ -12,7 +12,8 @@ extension LoadClient {
         let latency: Histogram<UInt64>
     }
 
-    /// Opens the connections in `range`, at most `settings.atOnce` at a time, and waits until all are ready.
+    /// Opens the connections in `range`, and waits until all are ready. A first attempt starts only while fewer than
+    /// `settings.atOnce` connections are being opened.
     ///
     /// If the broker answers 503 or closes a connection, the client retries after a random delay. The delay is based on
     /// the `Retry-After` header, or is 0.1 to 0.3 s if there is none.

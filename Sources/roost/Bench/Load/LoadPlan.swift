@@ -6,8 +6,8 @@ struct LoadPlan: Equatable, Sendable {
     let subscribers: Int
     /// The number of publishing connections.
     let publishers: Int
-    /// One stream for each pair of publisher and topic. The messages of a stream are numbered from 0, so that
-    /// subscribers can check their order.
+    /// Each publisher has one stream for each topic that it publishes to. The messages of a stream are numbered from 0,
+    /// so that subscribers can check their order.
     let streams: [Stream]
     /// The number of streams per topic. A stream is the sequence of messages that one publisher sends to one topic. A
     /// topic's streams are adjacent in `streams`.

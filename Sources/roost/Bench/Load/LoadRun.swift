@@ -111,6 +111,6 @@ struct LoadRun {
 }
 
 extension LoadPacing {
-    /// The maximum number of messages in flight. It determines the capacity of the ``DeliveryLedger``.
+    /// How many messages in flight the ``DeliveryLedger`` must be able to track for each stream.
     fileprivate var window: Int { if case .window(let window) = self { window } else { 1 << 16 } }
 }
