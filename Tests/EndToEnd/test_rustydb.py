@@ -164,6 +164,24 @@ def test_a_slow_client_receives_a_thousand_events_in_order_on_both_subscriptions
         assert got["a"] == got["b"] == list(range(1_000))
 
 
+def test_overlapping_filters_list_each_topic_once(node, topic, connect_client):
+    names = [f"{topic}/a/{number}" for number in range(3)]
+    writer = connect_client(node)
+    for name in names:
+        writer.create(name)
+
+    def cursors(*filters):
+        """Returns the cursors of the confirmation as pairs, because a dictionary would hide duplicate keys."""
+        with Client(node) as client:
+            client.send({"type": "subscribe", "payload": {"topics": [f"{topic}/{each}" for each in filters]}})
+            answer = json.loads(client.socket.recv(LIMIT), object_pairs_hook=list)
+        return sorted(dict(dict(answer)["payload"])["cursor"])
+
+    overlapping = cursors("#", "a/#", "a/+", "+/+", "a/0")
+    assert [name for name, _ in overlapping] == names
+    assert overlapping == cursors("#")
+
+
 def test_close_codes(node):
     with Client(node) as client:
         client.send(b"\0\1")

@@ -44,7 +44,7 @@ package final class RustyDBConversation: Dialect {
         self.presubscription = presubscription
     }
 
-    package var heldBytes: Int { queries.bufferedBytes }
+    package var heldBytes: Int { queries.bufferedBytes + subscriptions.heldBytes }
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 

@@ -13,9 +13,26 @@ struct RustyDBSubscriptions {
         let topics: [TopicFilter]
         /// The number of topics for which the subscription is still pending.
         var waiting: Int
-        /// The start cursor for each topic.
+        /// The start cursor for each topic. A topic appears once, even if several filters match it.
         var cursors: [(topic: TopicName, cursor: Cursor)] = []
+        /// The index of each topic in `cursors`.
+        var indexes: [TopicName: Int] = [:]
+
+        /// Adds start cursors. If a topic already has one, the new cursor replaces it.
+        mutating func add(_ newCursors: [(topic: TopicName, cursor: Cursor)]) {
+            for entry in newCursors {
+                if let index = indexes[entry.topic] {
+                    cursors[index] = entry
+                } else {
+                    indexes[entry.topic] = cursors.count
+                    cursors.append(entry)
+                }
+            }
+        }
     }
+
+    /// The approximate memory of the start cursors of unconfirmed subscriptions, in bytes.
+    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.cursors.count * 256 } }
 
     subscript(branch: BranchID) -> Subscription? { subscriptions[branch] }
 
@@ -41,8 +58,9 @@ struct RustyDBSubscriptions {
         _ branch: BranchID, _ cursors: [(topic: TopicName, cursor: Cursor)]
     ) -> Subscription? {
         subscriptions[branch]?.waiting -= 1
-        subscriptions[branch]?.cursors += cursors
+        subscriptions[branch]?.add(cursors)
         guard subscriptions[branch]?.waiting == 0 else { return nil }
+        subscriptions[branch]?.indexes = [:]
         defer { subscriptions[branch]?.cursors = [] }
         return subscriptions[branch]
     }
