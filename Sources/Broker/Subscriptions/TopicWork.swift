@@ -53,8 +53,11 @@ package final class TopicWork {
 
     /// The remaining work of rechecking a session's read permissions.
     package struct AccessCheck {
-        /// The topics that still have to be checked. Initially, these are all topics that the session follows.
-        var followed: ArraySlice<TopicIndex>
+        /// The topics that still have to be checked. This is nil until the job starts and lists all topics that the
+        /// session follows. Listing them is costly, and a client can ask for many checks before one of them starts.
+        var followed: ArraySlice<TopicIndex>?
+        /// The topic at which the check begins; nil for the first one. The topics before it are checked last.
+        var start: TopicIndex?
         /// Whether to also look for topics that the session could not read before, but may read now. If such a topic
         /// matches one of the session's wildcards, the session starts to receive its messages.
         var offersTopics = true
@@ -129,21 +132,19 @@ package final class TopicWork {
     /// 1. Stop delivering the topics that the session may no longer read. This job goes to the front of the queue, so
     ///    that a client cannot delay it by sending many requests.
     /// 2. Start delivering newly readable topics that match the session's wildcards. This job goes to the back.
-    package func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
+    package func appendAccessCheck(of connection: ConnectionID) {
         if jobs[connection] == nil || suspended.remove(connection) != nil { turns.append(connection) }
-        var followed = followed
+        var start: TopicIndex?
         if case .checkAccess(let unfinished)? = jobs[connection]?.first {
             // Begin at the topic where the unfinished access check stopped, and wrap around to the earlier topics. A
             // client can restart the check by changing its token. If every check began at the first topic, a client
             // could restart it so often that the last topics were never checked. The client would then keep receiving
             // messages that it may no longer read.
-            if let next = unfinished.followed.first {
-                followed = ArraySlice(followed.filter { $0 >= next } + followed.filter { $0 < next })
-            }
+            start = unfinished.followed?.first ?? unfinished.start
             // The new access check replaces the unfinished one. Remove the old check, so that checks do not pile up.
             if !unfinished.offersTopics { _ = jobs[existing: connection].popFirst() }
         }
-        jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
+        jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(start: start, offersTopics: false)))
         if case .checkAccess(let check)? = jobs[existing: connection].last, check.offersTopics, check.last == nil {
             return
         }

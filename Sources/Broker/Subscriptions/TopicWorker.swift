@@ -47,12 +47,11 @@ final class TopicWorker {
     /// Checks a session's permissions now, or queues the check. See ``runOrEnqueue(_:_:_:)``.
     func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
-        let followed = context.sessions[sessionIndex].feeds.keys.sorted()[...]
         if topicWork.isBusy(with: connection) || topicWork.isExhausted {
-            topicWork.appendAccessCheck(of: followed, by: connection)
+            topicWork.appendAccessCheck(of: connection)
         } else {
             topicWork.markRunning(for: connection)
-            let check = TopicWork.AccessCheck(followed: followed)
+            let check = TopicWork.AccessCheck()
             topicWork.end(for: connection, rest: checkAccess(check, sessionIndex, &turn))
         }
         scheduleTopicWork(&turn)
@@ -311,12 +310,13 @@ final class TopicWorker {
         -> TopicWork.Job?
     {
         var check = check
-        let portion = check.followed.prefix(topicWork.left)
+        let followed = check.followed ?? followedTopics(sessionIndex, startingAt: check.start)
+        let portion = followed.prefix(topicWork.left)
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
-        check.followed = check.followed[portion.endIndex...]
+        check.followed = followed[portion.endIndex...]
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
-            return check.followed.isEmpty ? nil : .checkAccess(check)
+            return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
         }
         guard !topicWork.isExhausted else { return .checkAccess(check) }
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
@@ -331,6 +331,13 @@ final class TopicWorker {
         }
         check.last = names.last
         return names.last == nil ? nil : .checkAccess(check)
+    }
+
+    /// The topics that a session follows, in order. The list begins at `start` and wraps around to the earlier topics.
+    private func followedTopics(_ sessionIndex: SessionIndex, startingAt start: TopicIndex?) -> ArraySlice<TopicIndex> {
+        let topics: [TopicIndex] = context.sessions[sessionIndex].feeds.keys.sorted()
+        guard let start else { return topics[...] }
+        return ArraySlice(topics.filter { $0 >= start } + topics.filter { $0 < start })
     }
 
     /// Ends subscriptions. A subscription to one topic ends immediately. A wildcard can match many topics, so this

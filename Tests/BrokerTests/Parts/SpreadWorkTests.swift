@@ -38,7 +38,7 @@ struct TopicWorkTests {
     @Test("checks a session's access before its other jobs, and does not accumulate checks")
     func accessChecks() {
         work.suspend(.activate(11), of: .number(1))
-        for _ in 0..<3 { work.appendAccessCheck(of: [], by: .number(1)) }
+        for _ in 0..<3 { work.appendAccessCheck(of: .number(1)) }
         let ids = runJobs()
         #expect(ids == [0, 11, 0])
     }
