@@ -73,6 +73,9 @@ package protocol Ledger: AnyObject {
     /// changes, because many requests on that loop must wait until the changes are applied.
     var hasTopicChangeBacklog: Bool { get }
 
+    /// Whether this loop's mailbox has used a quarter of its space. When it is full, the node refuses all writes.
+    var isMailboxFilling: Bool { get }
+
     /// Tells the ledger how many wildcard subscriptions this loop has. The ledger uses the count to estimate how long
     /// the loop needs to apply a topic change.
     func setWildcardCount(_ count: Int)
@@ -146,6 +149,9 @@ extension Ledger {
 
     /// By default, a ledger never reports a backlog of topic changes.
     package var hasTopicChangeBacklog: Bool { false }
+
+    /// By default, a mailbox has no size limit.
+    package var isMailboxFilling: Bool { false }
 
     /// Does nothing by default. Only a ledger that reports a backlog of topic changes needs the count.
     package func setWildcardCount(_ count: Int) {}

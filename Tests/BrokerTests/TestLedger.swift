@@ -15,6 +15,7 @@ final class TestLedger: Ledger {
     /// Why topics cannot be created; nil if they can.
     var creationTrouble: Refusal?
     var memberCount = 1
+    var isMailboxFilling = false
     /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
     var beforeWrite: (() -> Void)?
     /// Like ``beforeWrite``, but runs before every publish.

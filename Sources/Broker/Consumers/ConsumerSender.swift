@@ -256,10 +256,11 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the consumers of that topic.
-    func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+    /// Offers a topic's latest message to the consumers of that topic, and returns their number.
+    func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let (name, partition) = (message.topic, item.record.partition(of: message))
-        for consumer in consumers.receivers(ofMessageIn: name) {
+        let receivers = consumers.receivers(ofMessageIn: name)
+        for consumer in receivers {
             turn.countReceivers(1, of: message)
             guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
             else { continue }
@@ -274,6 +275,7 @@ final class ConsumerSender {
             }
             serve(consumer, &turn)
         }
+        return receivers.count
     }
 
     func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {

@@ -17,6 +17,7 @@ final class Deliverer: RecordDeliverer {
     private let groups: QueueGroupHandler
     private let consumerHandler: ConsumerHandler
     private let topicUpdater: TopicUpdater
+    private let costlyUsers: CostlyUsers
     private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
     /// The local sequence number of the last record that the oldest waiting input needs. See ``WaitingInputs``.
@@ -26,7 +27,7 @@ final class Deliverer: RecordDeliverer {
         context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds,
         retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
         groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int,
-        fence: DeliveryFence
+        fence: DeliveryFence, costlyUsers: CostlyUsers
     ) {
         self.fence = fence
         self.context = context
@@ -39,6 +40,7 @@ final class Deliverer: RecordDeliverer {
         self.groups = groups
         self.consumerHandler = consumerHandler
         self.topicUpdater = topicUpdater
+        self.costlyUsers = costlyUsers
         backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
     }
 
@@ -97,7 +99,10 @@ final class Deliverer: RecordDeliverer {
             guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
                 context.topics[topic].definition.generation == message.generation
             else { continue }
-            deliver(item, message, topic, &turn)
+            let steps = deliver(item, message, topic, &turn)
+            if steps > 0, next < batch.count || backlog.hasMoreInMailbox {
+                costlyUsers.count(steps: steps, for: item, message, topic, &turn)
+            }
             if context.topics[topic].isUnread {
                 if next < batch.count, !inspectsAllMessages {
                     next = context.topics.skipUnreadMessages(in: batch, from: next, through: last)
@@ -117,12 +122,14 @@ final class Deliverer: RecordDeliverer {
             }
         }
         backlog.advance(to: next)
+        if !isBehind { costlyUsers.loopCaughtUp() }
     }
 
-    private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+    /// Delivers one message, and returns the number of steps that this took. See ``CostlyUsers``.
+    private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
-        guard message.offset > head else { return }
+        guard message.offset > head else { return 0 }
         let item = context.topics[topic].isNumbered ? numbering.numbered(item, message, topic, &turn) : item
         if monitoring.isTracing { monitoring.trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
@@ -140,8 +147,8 @@ final class Deliverer: RecordDeliverer {
         context.topics.appendToRecent(item, of: topic, within: context.settings)
         if !groups.isEmpty || context.topics[topic].holdsGroups { groups.offer(item, message, &turn) }
         if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
-        if consumers.hasFilters { consumerSender.offerToConsumers(item, message, topic, &turn) }
-        if item.isLost { return }
+        var steps = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, &turn) : 0
+        if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]
         defer {
             let isOwn = item.record.origin == context.location.origin
@@ -155,10 +162,11 @@ final class Deliverer: RecordDeliverer {
                 feeds.sendListCursor(topic, &turn)
                 context.counters[.delivered] += UInt64(context.topics[topic].listedCount)
                 turn.countReceivers(context.topics[topic].listedCount, of: message)
+                steps += context.topics[topic].listedCount
                 turn.emit(.fanOut(list, item))
             }
         }
-        guard context.topics[topic].hasSelective else { return }
+        guard context.topics[topic].hasSelective else { return steps }
         var selected = SelectedMessage(message)
         for connection in context.topics[topic].selective {
             turn.countReceivers(1, of: message)
@@ -168,6 +176,7 @@ final class Deliverer: RecordDeliverer {
             else { continue }
             feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
+        return steps + max(context.topics[topic].selective.count, selected.checkedSelectorCount)
     }
 
     /// Delivers pending records to bring the given topics up to date. Stops early if it reaches the work limit of one

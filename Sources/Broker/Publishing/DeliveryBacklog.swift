@@ -21,7 +21,8 @@ struct DeliveryBacklog {
     private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.
     private(set) var start = 0
-    private var hasMoreInMailbox = false
+    /// Whether records were left in the mailbox at the last refill.
+    private(set) var hasMoreInMailbox = false
 
     init(receiversPerStep: Int) { self.receiversPerStep = max(1, receiversPerStep) }
 

@@ -114,7 +114,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         deliverer = Deliverer(
             context: context, consumers: consumers, monitoring: monitoring, feeds: feeds, retained: retained,
             numbering: numbering, consumerSender: consumerSender, groups: groups, consumerHandler: consumerHandler,
-            topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence)
+            topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence,
+            costlyUsers: CostlyUsers(context: context, consumers: consumers, feeds: feeds, catchUp: catchUp))
         publisher = Publisher(
             context: context, acknowledger: acknowledger, monitoring: monitoring, retained: retained,
             rowDeletions: rowDeletions, presence: presence, validator: validator, deliverer: deliverer)

@@ -5,6 +5,7 @@ import Model
 package final class Feeds {
     private let context: ShardContext
     private let authorizer: Authorizer
+    private var listedBranches: [TopicIndex: ConnectionList] = [:]
 
     package init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
@@ -15,6 +16,9 @@ package final class Feeds {
     func reader(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> TopicFeed.Reading? {
         context.sessions[ifOpen: sessionIndex]?.feeds[topic]?.reading
     }
+
+    /// The branches (additional sessions of a connection) that are on a topic's list of receivers.
+    func listedBranches(of topic: TopicIndex) -> ConnectionList { listedBranches[topic] ?? ConnectionList() }
 
     /// Starts to deliver a topic's messages to a session.
     func startFeed(_ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
@@ -57,7 +61,9 @@ package final class Feeds {
     {
         let connection = context.sessions[sessionIndex].connection
         switch stage {
-        case .listed: turn.emit(.join(context.topics.addToList(of: topic), connection))
+        case .listed:
+            if context.sessions[sessionIndex].root != nil { listedBranches[topic].append(connection) }
+            turn.emit(.join(context.topics.addToList(of: topic), connection))
         case .selective: context.topics[topic].selective.append(connection)
         case .reading: context.topics.addReader(of: topic)
         }
@@ -67,6 +73,7 @@ package final class Feeds {
         let connection = context.sessions[sessionIndex].connection
         switch stage {
         case .listed:
+            if context.sessions[sessionIndex].root != nil { listedBranches[topic].remove(connection) }
             let (list, isDropped) = context.topics.removeFromList(of: topic)
             turn.emit(.leave(list, connection))
             if isDropped { turn.emit(.dropList(list)) }

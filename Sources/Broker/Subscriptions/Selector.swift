@@ -180,6 +180,8 @@ package struct SelectedMessage {
     var reportReaders: ScheduleReport.Readers?
     /// How many conditions on fields have been checked.
     package private(set) var checkedFieldCount = 0
+    /// The total number of selectors that were passed to ``passes(_:)``.
+    private(set) var checkedSelectorCount = 0
     private var content: JSONMembers?
     private var isScanned = false
     private var results: [Selector.Fingerprint: Bool] = [:]
@@ -191,6 +193,7 @@ package struct SelectedMessage {
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
     package mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
+        checkedSelectorCount += selectors.count
         return selectors.contains { $0.acceptsEventAndHeaders(of: message) && hasFields(of: $0) }
     }
 

@@ -55,6 +55,9 @@ package struct LoopMailboxes: Sendable {
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
 
+    /// Whether an event loop's mailbox holds more than a quarter of ``limit``.
+    package func isFilling(_ loop: Int) -> Bool { boxes[loop].bytes > Self.limit / 4 }
+
     /// Whether an event loop is so far behind that peers must stop sending records.
     package var isFullForPeers: Bool { boxes.contains { $0.bytes > Self.peerLimit } }
 

@@ -175,6 +175,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.mailboxes.setWildcardCount(count, of: loop) }
     }
 
+    func isMailboxFilling(_ loop: Int) -> Bool { state.withLock { $0.mailboxes.isFilling(loop) } }
+
     func suspendWakeups(of loop: Int) { state.withLock { $0.mailboxes.suspendWakeups(of: loop) } }
 
     func drainMailbox(_ loop: Int) -> [Sequenced] { drainMailbox(loop, atMost: .max).batch }
@@ -303,6 +305,8 @@ package final class LoopLedger: Ledger, Sendable {
     package var lastSequence: UInt64 { shared.read { $0.sequence } }
 
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
+
+    package var isMailboxFilling: Bool { shared.isMailboxFilling(loop) }
 
     package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }
 

@@ -1,0 +1,87 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard that is far behind with its deliveries")
+struct CostlyUsersTests {
+    private let bench = Bench(receiversPerStep: 256)
+    private let eve = Principal(user: "eve", roles: ["user"])
+    private let filtered = Command.follow("t", conditions: [.event("never")])
+
+    init() { bench.create("t") }
+
+    /// Sends `command` on 100 sessions, and returns them.
+    @discardableResult
+    private func subscribe(
+        _ command: Command, from first: UInt32 = 0, on open: (UInt32) -> ConnectionID
+    ) -> [ConnectionID] {
+        (first..<first + 100).map { index in
+            let session = open(index)
+            bench.send(command, from: session)
+            bench.settle()
+            _ = bench.lines(session)
+            return session
+        }
+    }
+
+    private func deliverBurst(of count: Int) {
+        for _ in 0..<count { bench.publish("t", "1") }
+        repeat { bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) } } while bench.shard.isBehind
+    }
+
+    @Test("disconnects the user whose filters cause the work, and serves the others")
+    func filters() {
+        subscribe(filtered) { bench.open($0, eve) }
+        let bystander = bench.open(100)
+        bench.send(.follow("t", conditions: [.event("new-message")]), from: bystander)
+        bench.settle()
+        _ = bench.lines(bystander)
+        deliverBurst(of: 16_000)
+        #expect(bench.closes == Array(repeating: "1013 your subscriptions delay the node's other clients", count: 100))
+        #expect(bench.lines(bystander).count == 16_000)
+    }
+
+    @Test("forgets a user's work when it has caught up")
+    func separateBursts() {
+        subscribe(filtered) { bench.open($0, eve) }
+        for _ in 0..<2 { deliverBurst(of: 8_000) }
+        #expect(bench.closes.isEmpty)
+    }
+
+    @Test("acts sooner if its mailbox fills up, and stops the deliveries before the connection ends")
+    func copiesForOneConnection() {
+        bench.ledger.isMailboxFilling = true
+        let connection = bench.open(100, eve)
+        let branches = subscribe(.follow("t")) { bench.branch($0, of: connection) }
+        deliverBurst(of: 2_000)
+        #expect(!bench.closes.isEmpty)
+        // The first copy for a connection is no extra work, so the first branch stays live until the connection ends.
+        #expect(branches.map { bench.lines($0).count < 2_000 } == [false] + Array(repeating: true, count: 99))
+    }
+
+    @Test("blames nobody for sending each message once to each connection", arguments: [false, true])
+    func largeAudience(hasFilters: Bool) {
+        bench.ledger.isMailboxFilling = true
+        subscribe(.follow("t", conditions: hasFilters ? [.event("new-message")] : [])) { bench.open($0, eve) }
+        deliverBurst(of: 2_000)
+        #expect(bench.closes.isEmpty)
+    }
+
+    @Test("blames nobody if the filters belong to many users, or to anonymous clients", arguments: [false, true])
+    func manyUsers(areAnonymous: Bool) {
+        bench.ledger.isMailboxFilling = true
+        subscribe(filtered) { bench.open($0, Principal(user: areAnonymous ? "" : "u\($0)", roles: ["user"])) }
+        #expect(bench.shard.subscriptionCount == 100)
+        deliverBurst(of: 2_000)
+        #expect(bench.closes.isEmpty)
+    }
+
+    @Test("does not blame a user who causes only half of the work")
+    func half() {
+        bench.ledger.isMailboxFilling = true
+        subscribe(filtered) { bench.open($0, eve) }
+        subscribe(.follow("t"), from: 100) { bench.open($0) }
+        deliverBurst(of: 1_000)
+        #expect(bench.closes.isEmpty)
+    }
+}
