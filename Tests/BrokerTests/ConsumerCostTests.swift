@@ -35,7 +35,7 @@ struct ConsumerCostTests {
             let name = topic("a/b")
             #expect(!tree.hasMatch(for: name) && tree.hasMatch(for: topic("a/\(text)1")))
             let filters = tree.filters
-            return InstructionCount.of { _ = (tree.matches(name), filters[0] < filters[1]) }
+            return InstructionCount.ofSecondRun { _ = (tree.matches(name), filters[0] < filters[1]) }
         }
         guard let plain = costs[0], let marked = costs[1] else { return }
         #expect(marked < plain * 3 / 2)
@@ -49,7 +49,7 @@ struct ConsumerCostTests {
             let (name, wildcard) = (topic("a/\(text)"), filter("+/\(spelling)"))
             let tree = FilterTree([wildcard])
             #expect(wildcard.matches(name) && tree.hasMatch(for: name) && !wildcard.matches(topic("a/\(text)b")))
-            return InstructionCount.of { _ = (tree.hasMatch(for: name), wildcard.matches(name)) }
+            return InstructionCount.ofSecondRun { _ = (tree.hasMatch(for: name), wildcard.matches(name)) }
         }
         guard let cheap = costs[0], let marked = costs[1] else { return }
         #expect(marked < cheap * 3)

@@ -3,17 +3,28 @@ import Glibc
 /// Counts machine instructions, so that tests can compare amounts of work without a clock.
 ///
 /// A child process traces this thread with ptrace(2) and executes the work in single steps. Each step takes a few
-/// microseconds. So tests should count only the input that matters, and not its preparation. The count is almost the
-/// same in each run, and does not depend on the load of the machine.
+/// microseconds. So tests should count only the input that matters, and not its preparation.
+///
+/// The count does not depend on the load of the machine. It still varies by a few hundred instructions, because each
+/// process seeds its hash tables differently.
 enum InstructionCount {
+    /// Runs `work` twice, and counts the instructions of the second run. See ``of(_:)`` for the reason.
+    static func ofSecondRun(_ work: () -> Void) -> Int? {
+        work()
+        return of(work)
+    }
+
     /// The number of instructions that `work` executes; nil if the system does not allow ptrace.
+    ///
+    /// The same code must have run before. Swift sets up types and globals at their first use, which takes thousands
+    /// of instructions. Without an earlier run, the count would depend on the order of the tests.
     static func of(_ work: () -> Void) -> Int? {
         let board = mmap(nil, 4_096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0)!
             .assumingMemoryBound(to: Int.self)
         defer { munmap(board, 4_096) }
-        let (trace, thread) = (Self.trace, Self.currentThread())
+        let (trace, thread, allocator) = (Self.trace, Self.currentThread(), Allocator())
         let tracer = fork()
-        if tracer == 0 { follow(thread, trace, board) }
+        if tracer == 0 { follow(thread, trace, allocator, board) }
         allowTracingByChildren()
         board[Place.isAllowed] = 1
         while board[Place.answer] == 0 { usleep(100) }
@@ -36,6 +47,21 @@ enum InstructionCount {
         static let isCounting = 2
         static let isDone = 3
         static let count = 4
+        /// An `iovec` that tells ptrace where to put the registers.
+        static let registerVector = 6
+        static let registers = 8
+    }
+
+    /// The addresses of `malloc` and `free`.
+    ///
+    /// Their work depends on what other tests have left in the heap: one call can take thousands of instructions. So
+    /// each call counts as the same number of instructions.
+    private struct Allocator {
+        /// The average for a call that the thread's own cache of free blocks can serve.
+        static let instructionsPerCall = 64
+
+        let malloc = Int(bitPattern: dlsym(nil, "malloc"))
+        let free = Int(bitPattern: dlsym(nil, "free"))
     }
 
     // Swift cannot import functions with variable arguments, and Glibc's module lacks some headers.
@@ -54,18 +80,44 @@ enum InstructionCount {
         _ = unsafeBitCast(dlsym(nil, "prctl"), to: Control.self)(setPtracer, UInt(getpid()), 0, 0, 0)
     }
 
-    /// The instruction pointer of a stopped thread; nil on processors without instructions that repeat.
-    private static func instructionAddress(of thread: Int32, _ trace: Trace) -> Int? {
-        #if arch(x86_64)
-            let (peekUser, offset): (Int32, UInt) = (3, 16 * 8)  // RIP in <sys/reg.h>
-            return trace(peekUser, thread, offset, 0)
-        #else
-            return nil
-        #endif
+    /// The registers of a stopped thread on x86-64 or ARM64. The indexes follow `user_regs_struct` in <sys/user.h>.
+    private struct Registers {
+        let thread: Int32
+        let trace: Trace
+        let board: UnsafeMutablePointer<Int>
+
+        init(of thread: Int32, _ trace: Trace, _ board: UnsafeMutablePointer<Int>) {
+            (self.thread, self.trace, self.board) = (thread, trace, board)
+            let (getRegisterSet, generalRegisters): (Int32, UInt) = (0x4204, 1)  // NT_PRSTATUS
+            board[Place.registerVector] = Int(bitPattern: board + Place.registers)
+            board[Place.registerVector + 1] = 512
+            _ = trace(getRegisterSet, thread, generalRegisters, UInt(bitPattern: board + Place.registerVector))
+        }
+
+        /// The address of the next instruction.
+        var instructionAddress: Int {
+            #if arch(x86_64)
+                board[Place.registers + 16]
+            #else
+                board[Place.registers + 32]
+            #endif
+        }
+
+        /// The address to which a function will return. Valid only at the function's first instruction.
+        var returnAddress: Int {
+            #if arch(x86_64)
+                let (peekData, stackPointer): (Int32, Int) = (2, board[Place.registers + 19])
+                return trace(peekData, thread, UInt(bitPattern: stackPointer), 0)
+            #else
+                return board[Place.registers + 30]
+            #endif
+        }
     }
 
     /// The code of the child process. After a fork it must not allocate memory or take a lock.
-    private static func follow(_ thread: Int32, _ trace: Trace, _ board: UnsafeMutablePointer<Int>) -> Never {
+    private static func follow(
+        _ thread: Int32, _ trace: Trace, _ allocator: Allocator, _ board: UnsafeMutablePointer<Int>
+    ) -> Never {
         let (singleStep, detach, seize, interrupt): (Int32, Int32, Int32, Int32) = (9, 17, 0x4206, 0x4207)
         let allThreads: Int32 = 0x4000_0000  // __WALL
         while board[Place.isAllowed] == 0 { usleep(100) }
@@ -73,16 +125,29 @@ enum InstructionCount {
             board[Place.answer] = -1
             _exit(1)
         }
-        board[Place.answer] = 1
         var status: Int32 = 0
         _ = trace(interrupt, thread, 0, 0)
         _ = waitpid(thread, &status, allThreads)
+        // Answer only now that the thread has stopped. Otherwise it could do some of the work before the first step.
+        board[Place.answer] = 1
         var (count, repetitions, previous) = (0, 0, -1)
+        // While the thread is in the allocator, this is the address at which counting continues. Otherwise it is 0.
+        var resumeAddress = 0
         while board[Place.isDone] == 0, trace(singleStep, thread, 0, 0) == 0 {
             _ = waitpid(thread, &status, allThreads)
             guard board[Place.isCounting] == 1 else { continue }
-            let address = instructionAddress(of: thread, trace) ?? count
-            if address == previous { repetitions += 1 } else { count += 1 }
+            let registers = Registers(of: thread, trace, board)
+            let address = registers.instructionAddress
+            if address == resumeAddress { resumeAddress = 0 }
+            guard resumeAddress == 0 else { continue }
+            if address == allocator.malloc || address == allocator.free {
+                resumeAddress = registers.returnAddress
+                count += Allocator.instructionsPerCall
+            } else if address == previous {
+                repetitions += 1
+            } else {
+                count += 1
+            }
             previous = address
         }
         // Depending on the addresses, memcpy uses `rep movsb`, which takes a step for each byte, or a loop that takes

@@ -25,8 +25,8 @@ struct WildcardCostTests {
         let name = topic("a/a/a/a/a/a/a")
         let costs = [1, 64].map { (count: Int) -> Int? in
             let tree = FilterTree(shapes(0..<count))
-            var isFound = tree.hasMatch(for: name)
-            let cost = InstructionCount.of { isFound = tree.hasMatch(for: name) }
+            var isFound = false
+            let cost = InstructionCount.ofSecondRun { isFound = tree.hasMatch(for: name) }
             #expect(isFound)
             return cost
         }
@@ -37,10 +37,15 @@ struct WildcardCostTests {
     @Test("of one more session does not grow with the levels of a new topic")
     func oneSearch() {
         func cost(sessions: UInt32, levels: Int) -> Int? {
-            let bench = Bench()
-            for index in 0..<sessions { subscribe([filter("a/#")], from: bench.open(index), on: bench) }
-            bench.create("a/first")
-            return bench.instructions { bench.create("a" + String(repeating: "/b", count: levels)) }
+            let (rehearsal, bench) = (Bench(), Bench())
+            for each in [rehearsal, bench] {
+                for index in 0..<sessions { subscribe([filter("a/#")], from: each.open(index), on: each) }
+                each.create("a/first")
+            }
+            let name = "a" + String(repeating: "/b", count: levels)
+            // Swift sets up types and globals at their first use. That work must not be counted.
+            rehearsal.create(name)
+            return bench.instructions { bench.create(name) }
         }
         guard let short = cost(sessions: 1, levels: 1), let long = cost(sessions: 1, levels: 100),
             let shortForMany = cost(sessions: 5, levels: 1), let longForMany = cost(sessions: 5, levels: 100)
