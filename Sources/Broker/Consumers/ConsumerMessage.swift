@@ -80,8 +80,9 @@ package enum ConsumerMessage: Sendable {
     package struct Inquiry: Sendable {
         let origin: Origin
         let number: UInt64
-        /// When the sender of this inquiry began to open the consumer; nil if the sender is not opening it. Two nodes
-        /// may try to open the same consumer at once. If their clients have equal rights, the later attempt wins.
+        /// When the sender of this inquiry began to open the consumer, according to its ``ClaimClock``; nil if the
+        /// sender is not opening it. Two nodes may try to open the same consumer at once. If their clients have equal
+        /// rights, the later attempt wins.
         let opensAt: WallTime?
         /// The rights of the client that is opening the consumer; nil if no client is opening it. Old nodes cannot
         /// decode this field, so it is also nil while the cluster has such a node.

@@ -58,7 +58,7 @@ package struct Turn {
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
     /// A number that this event loop has not used before.
-    mutating func nextNumber() -> UInt64 { agenda.nextNumber() }
+    package mutating func nextNumber() -> UInt64 { agenda.nextNumber() }
 
     /// Sets the time of a deadline. The distant future means never.
     mutating func schedule(_ deadline: Deadline, at time: MonotonicTime) {

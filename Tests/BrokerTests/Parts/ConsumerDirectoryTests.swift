@@ -9,8 +9,17 @@ private final class Directories {
     var time = Duration.zero
     /// If true, the messages between the nodes are lost.
     var isPartitioned = false
+    /// If true, the messages between the nodes wait until the test delivers them.
+    var delaysMessages = false
+    /// How far each node's clock is ahead of `time`.
+    var clockOffsets: [UInt64: Duration] = [:]
+    /// The consumers that were opened and have not been closed by ``closeEvicted()``.
+    private(set) var holders: Set<ConsumerID> = []
+    private(set) var delayed: [(message: ConsumerMessage, sender: UInt64, receiver: UInt64)] = []
+    private var evicted: [(id: ConsumerID, node: UInt64)] = []
     private var directories: [UInt64: ConsumerDirectory] = [:]
     private var told: [String] = []
+    private var openCount = 0
 
     init(nodes: UInt64, isLoaded: Bool = true) {
         for node in 1...nodes {
@@ -40,6 +49,7 @@ private final class Directories {
         let request = DirectoryMessage.OpenRequest(
             address: address(id, node), account: "alice", isAdmin: false, resumes: resumes, expiry: expiry, will: nil,
             rights: nil)
+        openCount += 1
         return run(on: node) { $0.open(key, request, &$1) }
     }
 
@@ -54,24 +64,59 @@ private final class Directories {
         return run(on: 1) { $0.close(key, address(id, 1), snapshot, expiry: nil, keepsWill: false, &$1) }
     }
 
+    /// Closes the consumers that were told to close, as their event loops would.
+    func closeEvicted() {
+        for (id, node) in exchange(&evicted, with: []) {
+            holders.remove(id)
+            run(on: node) { $0.close(key, address(id, node), nil, expiry: nil, keepsWill: false, &$1) }
+        }
+    }
+
+    /// Delivers the oldest delayed message from one node to another.
+    func deliver(from sender: UInt64, to receiver: UInt64) {
+        guard let index = delayed.firstIndex(where: { $0.sender == sender && $0.receiver == receiver }) else { return }
+        receive(delayed.remove(at: index).message, on: receiver)
+    }
+
+    /// Delivers messages and closes evicted consumers until nothing is left to do.
+    func finish() {
+        while !delayed.isEmpty || !evicted.isEmpty {
+            if let first = delayed.first { deliver(from: first.sender, to: first.receiver) }
+            closeEvicted()
+        }
+    }
+
+    private func receive(_ message: ConsumerMessage, on node: UInt64) {
+        switch message {
+        case .inquiry(let key, let inquiry, _): apply(on: node) { $0.inquired(key, inquiry, &$1) }
+        case .answer(let key, let number, let peer, let record, let isTaken):
+            apply(on: node) { $0.answered(key, number: number, by: peer, record, isTaken: isTaken, &$1) }
+        default: Issue.record("unexpected message: \(message)")
+        }
+    }
+
     private func address(_ id: ConsumerID, _ node: UInt64) -> ConsumerAddress {
         ConsumerAddress(origin: TestLedger.origin(node), loop: 0, id: id)
     }
 
     private func apply(on node: UInt64, _ input: (inout ConsumerDirectory, inout Turn) -> Void) {
-        var turn = Turn(after: time)
+        var turn = Turn(after: time + clockOffsets[node, default: .zero])
+        // A turn of a real loop continues the numbers of the previous turn. Answers refer to claims by these numbers.
+        for _ in 0..<openCount { _ = turn.nextNumber() }
         input(&directories[node]!, &turn)
         let writes = directories[node]!.drainWrites(&turn)
         for (message, receiver, _) in turn.peerMessages {
             switch message {
             case .directory(.granted(let id, _, let snapshot)):
                 told.append(snapshot.map { "\(id) resumes \($0.progress)" } ?? "\(id) starts")
+                holders.insert(id)
             case .directory(.saved(let id, let refusal)): told.append("\(id) \(refusal == nil ? "ready" : "refused")")
-            case .directory(.evicted(let id)): told.append("\(id) evicted")
+            case .directory(.evicted(let id)):
+                told.append("\(id) evicted")
+                evicted.append((id, node))
             case .consumer where isPartitioned: break
-            case .consumer(.inquiry(let key, let inquiry, _)): apply(on: receiver) { $0.inquired(key, inquiry, &$1) }
-            case .consumer(.answer(let key, let number, let peer, let record, let isTaken)):
-                apply(on: receiver) { $0.answered(key, number: number, by: peer, record, isTaken: isTaken, &$1) }
+            case .consumer(let message) where delaysMessages: delayed.append((message, node, receiver))
+            case .consumer(let message): receive(message, on: receiver)
             default: Issue.record("unexpected message: \(message)")
             }
         }
@@ -95,6 +140,44 @@ struct ConsumerDirectoryTests {
         #expect(cluster.open(1) == ["1 starts", "stored"])
         #expect(cluster.open(2, on: node) == ["1 evicted"])
         #expect(cluster.close(1, progress: 7) == ["2 resumes [7]", "stored"])
+    }
+
+    @Test("lets no claim that has already lost defeat a later one", arguments: [0, 50])
+    func lateInquiry(millisecondsAhead: Int) {
+        let cluster = Directories(nodes: 3)
+        cluster.delaysMessages = true
+        cluster.clockOffsets = [2: .milliseconds(millisecondsAhead), 3: .milliseconds(millisecondsAhead)]
+        cluster.open(2, on: 2, expiry: .zero)
+        cluster.open(3, on: 3, expiry: .zero)
+        for (sender, receiver): (UInt64, UInt64) in [(3, 2), (2, 3), (2, 3), (3, 1), (1, 3)] {
+            cluster.deliver(from: sender, to: receiver)
+        }
+        #expect(cluster.holders == [3])
+        // Node 2 has lost, but its inquiry is still on the way to node 1.
+        cluster.open(1, on: 1, expiry: .zero)
+        cluster.finish()
+        #expect(cluster.holders == [1])
+    }
+
+    @Test("leaves exactly one holder after concurrent claims, however the messages are delayed", arguments: [0, 60])
+    func concurrentClaims(expirySeconds: Int) {
+        for seed: UInt64 in 1...300 {
+            var random = RandomSource(seed: seed)
+            let cluster = Directories(nodes: 3)
+            cluster.delaysMessages = true
+            for id: ConsumerID in 1...6 {
+                let node = UInt64.random(in: 1...3, using: &random)
+                cluster.clockOffsets[node] = .milliseconds(Int.random(in: 0...3, using: &random))
+                cluster.open(id, on: node, expiry: .seconds(expirySeconds))
+                for _ in 0..<Int.random(in: 0...8, using: &random) {
+                    guard let link = cluster.delayed.randomElement(using: &random) else { break }
+                    cluster.deliver(from: link.sender, to: link.receiver)
+                    if Bool.random(using: &random) { cluster.closeEvicted() }
+                }
+            }
+            cluster.finish()
+            #expect(cluster.holders.count == 1, "seed \(seed)")
+        }
     }
 
     @Test("ignores the saves and the close of a former holder")

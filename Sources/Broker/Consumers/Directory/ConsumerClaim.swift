@@ -26,10 +26,13 @@ struct ConsumerClaim {
     private var answered: Set<NodeID> = []
     private(set) var newest: ConsumerRecord?
 
-    init(for request: DirectoryMessage.OpenRequest?, origin: Origin, wireVersion: UInt8, _ turn: inout Turn) {
+    init(
+        for request: DirectoryMessage.OpenRequest?, origin: Origin, wireVersion: UInt8, clock: inout ClaimClock,
+        _ turn: inout Turn
+    ) {
         self.request = request
         inquiry = .init(
-            origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : turn.now.wall,
+            origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : clock.next(at: turn.now.wall),
             rights: wireVersion >= WireVersions.consumerRights ? request?.rights : nil)
         startTime = turn.now.monotonic
     }
@@ -65,7 +68,7 @@ struct ConsumerClaim {
     /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.
     ///
     /// The claim whose client has more rights wins, so that a weak token cannot block a stronger one. If neither client
-    /// has more rights, the later claim wins.
+    /// has more rights, the later claim wins (see ``ClaimClock``).
     func beats(_ other: ConsumerMessage.Inquiry) -> Bool {
         if let own = inquiry.rights, let rival = other.rights {
             if own.exceeds(rival) { return true }
@@ -73,5 +76,29 @@ struct ConsumerClaim {
         }
         let never = WallTime(milliseconds: .min)
         return (inquiry.opensAt ?? never, inquiry.origin) > (other.opensAt ?? never, other.origin)
+    }
+}
+
+/// Gives each new claim its time. The time is later than that of every claim that this node has received from other
+/// nodes. This is a Lamport clock that follows the wall clock where it can.
+///
+/// The wall clock alone is not enough, because the clocks of nodes differ and two claims can start in the same
+/// millisecond. Three claims could then defeat each other in a circle, and no client would keep the consumer:
+///
+/// 1. Claim A beats claim B, and opens the consumer.
+/// 2. Claim C starts afterwards, but with an earlier time than A and B. It takes the consumer away from A's client.
+/// 3. B's inquiry was still on its way. It now arrives, and beats C.
+struct ClaimClock {
+    private var earliest = WallTime(milliseconds: .min)
+
+    /// Returns the time for a new claim of this node. The times never decrease, even if the wall clock is set back.
+    mutating func next(at now: WallTime) -> WallTime {
+        earliest = max(earliest, now)
+        return earliest
+    }
+
+    /// Notes the time of another node's claim.
+    mutating func advance(past inquiry: ConsumerMessage.Inquiry) {
+        if let time = inquiry.opensAt { earliest = max(earliest, time + .milliseconds(1)) }
     }
 }

@@ -39,6 +39,7 @@ package struct ConsumerDirectory {
     private var peers = Peers()
     private var holders: [ConsumerKey: Holder] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
+    private var claimClock = ClaimClock()
     /// Other nodes' inquiries about consumers. An inquiry waits here while the table `$consumers` is loading, or while
     /// a connection on this node is using the consumer.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
@@ -191,8 +192,7 @@ package struct ConsumerDirectory {
         }
         abandonClaim(key, &turn)
         if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
-        claims[key] = ConsumerClaim(for: request, origin: ledger.origin, wireVersion: ledger.lowestWireVersion, &turn)
-        retryClaim(key, &turn)
+        startClaim(key, for: request, &turn)
     }
 
     /// Opening a consumer writes a record. This method charges the record's size to the user's ``WriteBudget``. Returns
@@ -287,6 +287,14 @@ package struct ConsumerDirectory {
 
     // MARK: Claims
 
+    private mutating func startClaim(
+        _ key: ConsumerKey, for request: DirectoryMessage.OpenRequest?, _ turn: inout Turn
+    ) {
+        claims[key] = ConsumerClaim(
+            for: request, origin: ledger.origin, wireVersion: ledger.lowestWireVersion, clock: &claimClock, &turn)
+        retryClaim(key, &turn)
+    }
+
     package mutating func retryClaim(_ key: ConsumerKey, _ turn: inout Turn) {
         claims[key]?.ask(peers, about: key, &turn)
         proceed(key, &turn)
@@ -295,6 +303,7 @@ package struct ConsumerDirectory {
 
     /// Handles another node's request for the record of a consumer.
     package mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
+        claimClock.advance(past: inquiry)
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
@@ -449,8 +458,7 @@ package struct ConsumerDirectory {
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }
         guard reviews.allowsTakeover(of: key, runningClaims: claims.count, &turn) else { return }
-        claims[key] = ConsumerClaim(for: nil, origin: ledger.origin, wireVersion: ledger.lowestWireVersion, &turn)
-        retryClaim(key, &turn)
+        startClaim(key, for: nil, &turn)
     }
 
     /// The time at which the record of a disconnected consumer needs its next cleanup; nil if it needs none.
