@@ -59,6 +59,10 @@ package protocol Dialect: AnyObject {
     /// memory uses this size to choose which connections to close. Default: 0, for handlers that hold little.
     var heldBytes: Int { get }
 
+    /// Whether the handler has buffered client input that it has not translated yet. MQTT does this with the packets
+    /// that follow CONNECT, until the client's session is open. Default: false.
+    var hasBufferedInput: Bool { get }
+
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
     /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
@@ -120,6 +124,8 @@ extension Dialect {
     package var tracksSubscriptions: Bool { false }
 
     package var heldBytes: Int { 0 }
+
+    package var hasBufferedInput: Bool { false }
 
     package var explainsRefusals: Bool { false }
 

@@ -127,6 +127,34 @@ def test_postponed_input_is_processed_after_the_client_has_left(node, ending, re
             assert [step for sender, step in received if sender == number] == [0, 1]
 
 
+def leave_with_postponed_input(node, wire, no_op, last):
+    """Sends the bytes `last` and closes the socket. The node notices the close first, because many copies of `no_op`
+    come before `last`. The node pauses after a few hundred messages that give the broker no work."""
+    with stopped(node):
+        wire.sendall(no_op * 1_100 + last)
+        wire.shutdown(socket.SHUT_WR)
+
+
+def test_a_client_that_has_left_takes_over_no_consumer(node):
+    with closing(Wire(node)) as old, live(node) as new:
+        new.create("order")
+        new.subscribe("order")
+        new.ask("open-consumer", consumer="worker")
+        last = request("open-consumer", consumer="worker") + request("publish", topicName="order", message="last")
+        leave_with_postponed_input(node, old.socket, masked(0x81, b'{"method":"ping"}'), last)
+        assert new.event()["data"] == "last"
+        assert new.ask("consume", topicName="order")["created"] and new.others.empty()
+
+
+def test_an_mqtt_client_that_has_left_takes_over_no_session(node):
+    with connection(node) as old, closing(mqtt.Client(node, "device")) as new:
+        old.sendall(upgrade(node, "/mqtt", "Sec-WebSocket-Protocol: mqtt"))
+        assert b" 101 " in old.recv(4_096)
+        leave_with_postponed_input(node, old, masked(0x82, b""), masked(0x82, new.packets.connect("device")))
+        eventually("the old connection ends", lambda: node.metric("roost_connections") == 1)
+        assert new.subscribe("order", 1) == 1
+
+
 def test_a_session_that_outlives_its_socket_counts_towards_the_address_behind_a_proxy(monkeypatch):
     monkeypatch.setenv("ROOST_LOOPS", "1")
     limit = 3

@@ -55,6 +55,8 @@ package final class MQTTConversation: Dialect {
 
     package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
 
+    package var hasBufferedInput: Bool { decoder.backlog > 0 }
+
     /// MQTT checks authentication itself, so the gate lets everything pass. A client cannot skip the check, because its
     /// first packet must be CONNECT.
     package var authenticationGate: AuthenticationGate? { .open }

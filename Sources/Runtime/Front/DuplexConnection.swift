@@ -233,6 +233,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private func execute(
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64, mayPostpone: Bool
     ) {
+        let requests = transport == nil ? droppingConsumerOpenings(from: requests) : requests
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
@@ -247,6 +248,17 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival)
         }
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
+    }
+
+    /// Drops the requests that would open a durable consumer for a client whose socket has closed. The client may have
+    /// reconnected already, and such a request would take the consumer away from its new connection.
+    ///
+    /// Drops nothing if the protocol adapter has buffered input, because that input may be waiting for the consumer.
+    private func droppingConsumerOpenings(
+        from requests: [(connection: ConnectionID, request: Request)]
+    ) -> [(connection: ConnectionID, request: Request)] {
+        guard !dialect.hasBufferedInput else { return requests }
+        return requests.filter { if case .consumer(.open) = $0.request.command { false } else { true } }
     }
 
     private func awaitControlPlane() {
