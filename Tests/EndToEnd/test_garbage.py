@@ -1,6 +1,6 @@
 """Sends invalid input. The client gets an error or a close code, and other clients are not affected."""
 
-import os
+import random
 import socket
 
 import pytest
@@ -95,13 +95,16 @@ def test_an_invalid_frame_closes_with_1002(node, bystander, frame):
 
 def test_bytes_that_are_not_http_close_the_connection(node, bystander):
     host, port = node.front.split(":")
-    with socket.create_connection((host, int(port)), LIMIT) as wire:
-        wire.sendall(os.urandom(512).replace(b"\n", b" ") + b"\r\n\r\n")
-        try:
-            while wire.recv(4096):
-                pass
-        except ConnectionResetError:
-            pass  # a reset is fine too
+    noise = random.Random(1)
+    # The bytes 0x10 to 0x1F start an MQTT packet, and the node would wait for the rest of that packet.
+    for first in [*range(0x10), *range(0x20, 0x100)]:
+        with socket.create_connection((host, int(port)), LIMIT) as wire:
+            wire.sendall((bytes([first]) + noise.randbytes(511)).replace(b"\n", b" ") + b"\r\n\r\n")
+            try:
+                while wire.recv(4096):
+                    pass
+            except ConnectionResetError:
+                pass  # a reset is fine too
 
 
 def test_an_upgrade_at_an_unknown_endpoint_gets_404(node, bystander):
