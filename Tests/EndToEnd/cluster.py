@@ -303,5 +303,18 @@ def living(node):
     return [each["name"] for each in node.get("/api/v1/cluster")["members"] if each["state"] in ("alive", "suspect")]
 
 
+def post_when_a_peer_is_alive(node, path):
+    """Sends a request that needs a living peer, such as a drain. Returns (status, value).
+
+    On a busy machine, a node can suspect for a moment that its peers have failed. It then refuses the request, and this
+    function sends it again."""
+
+    def post():
+        response = node.call("POST", path)
+        return "no other member is alive" not in str(response) and response
+
+    return eventually(f"{node.name} has a living peer", post)
+
+
 def alive(node):
     return [member["name"] for member in node.get("/api/v1/cluster")["members"] if member["state"] == "alive"]

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from websockets.exceptions import InvalidStatus
 
-from cluster import BINARY, LIMIT, Cluster, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually, post_when_a_peer_is_alive
 from crowd import close_code, raw
 from events import Events
 from live import Gone, Refused, connect
@@ -28,6 +28,11 @@ def roost(node, *arguments):
     return subprocess.run(command, capture_output=True, text=True, timeout=LIMIT).stdout
 
 
+def roost_drain(node):
+    """Returns the output of the command. Runs it again if the node refuses because it suspects its peer."""
+    return eventually("the node accepts the drain", lambda: roost(node, "cluster", "drain"))
+
+
 def assert_drained(node):
     assert node.call("GET", "/readyz") == (503, "this node is drained\n")
     assert node.metric("roost_drained") == 1
@@ -43,7 +48,7 @@ def test_roost_ready_tells_ready_drained_and_stopped_nodes_apart(two):
         return done.returncode, done.stdout + done.stderr
 
     assert check() == (0, "ready\n")
-    roost(two[0], "cluster", "drain")
+    roost_drain(two[0])
     assert check() == (1, "roost: NOT_READY: this node is drained\n")
     two[0].stop()
     assert check()[0] == 69
@@ -52,7 +57,7 @@ def test_roost_ready_tells_ready_drained_and_stopped_nodes_apart(two):
 def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_client, topic):
     a, b = two.nodes
     client = connect_client(a)
-    assert roost(a, "cluster", "drain") == "node-1 is drained; its clients move within 1 s\n"
+    assert roost_drain(a) == "node-1 is drained; its clients move within 1 s\n"
     assert client.other()["data"]["nodes"] == [b.front]
     assert client.expect_close() == 1012
     assert_drained(a)
@@ -90,8 +95,10 @@ def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client, top
 
     def drain_and_undo():
         clients[:] = [connect_client(a) for _ in range(40)]
-        for method in ("POST", "POST", "DELETE", "DELETE"):
-            assert a.call(method, f"{DRAIN}?seconds=3")[0] == 200
+        for _ in range(2):
+            assert post_when_a_peer_is_alive(a, f"{DRAIN}?seconds=3")[0] == 200
+        for _ in range(2):
+            assert a.call("DELETE", f"{DRAIN}?seconds=3")[0] == 200
         return count_connected()
 
     remaining = eventually("the undo comes within the window", drain_and_undo)
@@ -111,7 +118,7 @@ def test_a_second_drain_shortens_the_window_and_consoles_stay(two, connect_clien
     with connect(a.url + CONSOLE) as console:
         console.recv(LIMIT)
         for seconds in (3_600, 0):
-            assert a.call("POST", f"{DRAIN}?seconds={seconds}")[1]["data"]["seconds"] == seconds
+            assert post_when_a_peer_is_alive(a, f"{DRAIN}?seconds={seconds}")[1]["data"]["seconds"] == seconds
         assert client.expect_close() == 1012
         console.send('{"id":"1","method":"list-topic"}')
         assert '"ok":true' in console.recv(LIMIT)
@@ -140,7 +147,7 @@ def test_wrong_requests_are_refused_and_change_nothing(tmp_path):
 def test_sigterm_does_not_wait_for_a_long_drain_and_cannot_be_undone(two, connect_client):
     a = two[0]
     client = connect_client(a)
-    assert a.call("POST", f"{DRAIN}?seconds=3600")[0] == 200
+    assert post_when_a_peer_is_alive(a, f"{DRAIN}?seconds=3600")[0] == 200
     wire, stream = raw(a, CONSOLE)
     with wire, stream:  # it does not answer the close frame, so the node waits for it
         a.process.terminate()
@@ -152,7 +159,7 @@ def test_sigterm_does_not_wait_for_a_long_drain_and_cannot_be_undone(two, connec
 
 
 def test_a_drained_node_can_leave(two):
-    assert two[0].call("POST", DRAIN)[0] == 200
+    assert post_when_a_peer_is_alive(two[0], DRAIN)[0] == 200
     eventually("the node leaves", lambda: two[0].call("POST", "/api/v1/cluster/leave")[0] == 200)
     assert two[0].process.wait(LIMIT) == 0
 
@@ -163,10 +170,10 @@ def test_a_node_remains_drained_after_a_failed_leave(two, connect_client, topic)
     client = connect_client(a)
     client.create(topic)
     client.replicate(topic, 1)
-    assert a.call("POST", DRAIN)[0] == 200
+    assert post_when_a_peer_is_alive(a, DRAIN)[0] == 200
     wire, stream = raw(a, CONSOLE)
     with wire, stream, ThreadPoolExecutor() as pool:
-        leaving = pool.submit(a.call, "POST", "/api/v1/cluster/leave")
+        leaving = pool.submit(post_when_a_peer_is_alive, a, "/api/v1/cluster/leave")
         assert close_code(stream) == 1012
         b.kill()
         assert a.call("DELETE", DRAIN)[0] == 503

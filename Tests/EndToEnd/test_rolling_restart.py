@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster import BINARY, Cluster, eventually
+from cluster import BINARY, Cluster, eventually, post_when_a_peer_is_alive
 from live import LIMIT, Gone, Live, Refused, live
 from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
@@ -141,7 +141,7 @@ def test_nodes_with_two_wire_versions_work_together_during_an_upgrade(topic):
             if index == 0:  # members cannot be removed until all nodes are upgraded
                 code, answer = node.call("DELETE", "/api/v1/cluster/members/node-9")
                 assert code == 404
-                code, answer = node.call("POST", "/api/v1/cluster/leave")
+                code, answer = post_when_a_peer_is_alive(node, "/api/v1/cluster/leave")
                 assert code == 409 and "upgrade" in answer["error"]["message"]
                 code, answer = node.call("POST", "/api/v1/cluster/purge")
                 assert code == 409 and "node-2 speaks version 2" in answer["error"]["message"]
