@@ -40,7 +40,7 @@ def create_dead_letter(node, topic):
         client.subscribe(topic, group="g", ack=True, ackTimeout=100)
         client.publish(topic, "secret")
         letters = f"/api/v1/topics/$dead%2F{topic.replace('/', '%2F')}"
-        eventually("the message is a dead letter", lambda: node.call("GET", letters, None, node.token)[0] == 200)
+        eventually("the message is a dead letter", lambda: node.call("GET", letters)[1].get("data", {}).get("messages"))
 
 
 def test_roles_with_sub_do_not_allow_reading_dead_letters_of_others(node):

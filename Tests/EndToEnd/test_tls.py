@@ -236,7 +236,9 @@ def test_a_reload_applies_access_settings_and_lists_those_that_need_a_restart(tm
         file.write_text(f"auth-secret-file: {secret}\nanonymous: admin\nloops: 7\n")
         secure.reload()
         assert secure.node.call("GET", "/api/v1/topics")[0] == 200
-        assert "need a restart" in secure.node.tail(5) and "loops" in secure.node.tail(5)
+        # The node logs this warning after the result of the reload.
+        eventually("the node warns", lambda: "need a restart" in secure.node.tail(5))
+        assert "loops" in secure.node.tail(5)
         file.write_text(f"auth-secret-file: {secret}\nlops: 7\n")
         secure.reload()
         assert "did you mean" in secure.node.tail(5) and "loops" in secure.node.tail(5)
