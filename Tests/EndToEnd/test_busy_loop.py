@@ -225,18 +225,23 @@ def test_postponed_upgrades_are_refused_in_order(node):
 
 def test_a_cheap_request_overtakes_the_end_of_many_large_sessions(node):
     rooms = [f"rooms/{number}/+" for number in range(1_000)]
-    with ExitStack() as stack:
-        bystander = stack.enter_context(connection(node))
-        leavers = [stack.enter_context(closing(Wire(node))) for _ in range(SENDERS)]
-        for wire in leavers:
-            wire.say("subscribe", topicName=rooms)
-            wire.say("list-topic", id="done")
-            wire.answer("done")
-        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == SENDERS * len(rooms))
-        with stopped(node):
+
+    def overtakes():
+        with ExitStack() as stack:
+            bystander = stack.enter_context(connection(node))
+            leavers = [stack.enter_context(closing(Wire(node))) for _ in range(SENDERS)]
             for wire in leavers:
-                wire.close()
-            bystander.sendall(f"GET /metrics HTTP/1.1\r\nHost: {node.front}\r\nConnection: close\r\n\r\n".encode())
-        metrics = stack.enter_context(bystander.makefile()).read()
-        assert int(re.search(r"^roost_subscriptions(?:{.*})? (\d+)", metrics, re.M)[1]) > 0
-        eventually("all sessions have ended", lambda: node.metric("roost_subscriptions") == 0)
+                wire.say("subscribe", topicName=rooms)
+                wire.say("list-topic", id="done")
+                wire.answer("done")
+            eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == SENDERS * len(rooms))
+            with stopped(node):
+                for wire in leavers:
+                    wire.close()
+                bystander.sendall(f"GET /metrics HTTP/1.1\r\nHost: {node.front}\r\nConnection: close\r\n\r\n".encode())
+            metrics = stack.enter_context(bystander.makefile()).read()
+            eventually("all sessions have ended", lambda: node.metric("roost_subscriptions") == 0)
+            return int(re.search(r"^roost_subscriptions(?:{.*})? (\d+)", metrics, re.M)[1]) > 0
+
+    # Another thread collects the metrics. On a busy machine, all sessions may end before that thread runs.
+    assert any(overtakes() for _ in range(3))

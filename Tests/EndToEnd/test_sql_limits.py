@@ -87,17 +87,20 @@ def test_the_live_queries_of_one_user_leave_room_for_other_users(guarded):
         assert status == 200, answer
 
 
-def test_the_unread_joins_of_one_user_share_a_memory_limit(guarded):
-    publish(guarded, "wide", [{"id": 1, "text": "x" * 500_000}] * 80)
+def test_the_unread_joins_of_one_user_share_a_memory_limit(tmp_path):
     request = {"sql": "SELECT b.text FROM payments a JOIN wide b ON b.id = a.id"}
-    with ExitStack() as connections:
+    # A busy machine could reach the default time limit first.
+    flags = [*auth_flags(tmp_path), "--limits-query-seconds", str(LIMIT)]
+    with Cluster(1, *flags, token=token("root", roles=["admin"])) as (node,), ExitStack() as connections:
+        publish(node, "payments", PAYMENTS[:20])
+        publish(node, "wide", [{"id": 1, "text": "x" * 500_000}] * 80)
 
         def start_join():
             """Reads only the first row or the error."""
-            connection, text = lenses(guarded, request, compression=None, max_queue=1, close_timeout=0)
+            connection, text = lenses(node, request, compression=None, max_queue=1, close_timeout=0)
             connections.enter_context(connection).send(text)
             while (frame := json.loads(connection.recv(LIMIT)))["type"] not in ("RECORD", "ERROR"):
-                pass
+                assert frame["type"] not in ("SENTINEL", "END"), frame
             return frame["data"] if frame["type"] == "ERROR" else "running"
 
         # Each join keeps 40 MB, and a user may have 128 MiB.

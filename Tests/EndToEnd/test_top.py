@@ -34,17 +34,21 @@ def traffic(node, connect_client, topic):
 
 
 def test_the_json_output_contains_rates(node, traffic):
-    ran = subprocess.run(
-        [BINARY, "top", "--once", "--json", "--url", f"http://{node.front}"],
-        capture_output=True, text=True, timeout=LIMIT,
-    )  # fmt: skip
-    assert ran.returncode == 0, ran.stderr
-    report = json.loads(ran.stdout)
-    (member,) = report["nodes"]
-    assert (member["name"], member["state"]) == (node.name, "alive")
-    assert member["messagesIn"] > 0 and member["messagesOut"] > 0 and member["memory"] > 1_000_000
-    assert report["topics"][0]["name"] == traffic and report["topics"][0]["messagesIn"] > 0
-    assert member["connections"] >= 2 and len(report["connections"]) >= 2
+    def shows_traffic():
+        ran = subprocess.run(
+            [BINARY, "top", "--once", "--json", "--url", f"http://{node.front}"],
+            capture_output=True, text=True, timeout=LIMIT,
+        )  # fmt: skip
+        assert ran.returncode == 0, ran.stderr
+        report = json.loads(ran.stdout)
+        (member,) = report["nodes"]
+        assert (member["name"], member["state"]) == (node.name, "alive") and member["memory"] > 1_000_000
+        assert member["connections"] >= 2 and len(report["connections"]) >= 2
+        busiest = [each["name"] for each in report["topics"][:1] if each["messagesIn"] > 0]
+        return member["messagesIn"] > 0 and member["messagesOut"] > 0 and busiest == [traffic]
+
+    # On a busy machine, the publisher may send nothing while the command measures the rates.
+    eventually("the rates of the node and of the topic are above zero", shows_traffic)
 
 
 def test_a_terminal_shows_live_updates_and_is_restored_at_the_end(node, traffic):
