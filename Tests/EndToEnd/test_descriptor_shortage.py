@@ -2,6 +2,7 @@
 
 import resource
 import socket
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -9,7 +10,10 @@ from cluster import LIMIT, Cluster, eventually
 
 
 def loops_are_asleep(node):
-    states = [(task / "stat").read_text() for task in Path(f"/proc/{node.process.pid}/task").iterdir()]
+    states = []
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # an idle worker thread may end at any time
+            states.append((task / "stat").read_text())
     return all(") S " in state for state in states if "(NIO-ELT-" in state)
 
 
