@@ -44,6 +44,8 @@ HOLD_STATUS = """(() => {
         return send(path, { ...options, signal: undefined });
     };
 })()"""
+# JavaScript that hides the event "close" of dialogs from the page. A busy browser delivers this event late.
+DROP_CLOSE_EVENTS = "addEventListener('close', (event) => event.stopImmediatePropagation(), { capture: true })"
 # JavaScript that finds the controls that a user can operate now. An open dialog blocks all others.
 USABLE = """((selector) => [...(document.querySelector('dialog[open]') ?? document).querySelectorAll(selector)]
     .filter((each) => each.checkVisibility() && !each.disabled))"""
@@ -427,6 +429,27 @@ def test_a_topic_is_created_published_to_changed_and_deleted(console, node):
     console.press("Delete the topic")
     console.see("console/life is deleted")
     assert node.call("GET", "/api/v1/topics/console/life")[0] == 404
+
+
+def test_a_button_works_again_as_soon_as_its_dialog_has_closed(console, node, browser, topic):
+    node.call("POST", "/api/v1/topics", {"name": topic, "kind": "table"})
+    console.topic(topic, "rows")
+    console.see("There are no rows.")
+    browser.run(DROP_CLOSE_EVENTS)
+    console.press("Write a row")
+    console.write("key", "one")
+    console.press("Write")
+    console.await_rows(1, "one")
+    console.press("Delete one")
+    # Each key follows the previous one without a wait. In the dialog, the focus starts on the button Cancel.
+    for closing_key in ("Escape", "Enter"):
+        browser.key(closing_key)
+        assert "Delete this row?" not in browser.text()
+        browser.key("Enter")
+        assert "Delete this row?" in browser.text()
+    console.press("Delete the row")
+    console.see("There are no rows.")
+    assert browser.trouble == []
 
 
 def test_a_form_shows_the_error_of_its_request(console, browser):

@@ -113,15 +113,24 @@ export function notify(text, kind = "done") {
 
 let opener; // the element that had the focus before the dialog was opened
 
-/** Opens a modal dialog, and removes it when it is closed. */
-function open(dialog) {
-  opener = document.activeElement;
-  dialog.addEventListener("close", () => {
-    if (!document.querySelector("dialog[open]:not(#login)")) opener = undefined; // the next dialog may be open already
+/**
+ * Opens a modal dialog, and returns the function that closes and removes it. `onClosed` receives the argument of that
+ * function, or nothing if the user has pressed Escape.
+ */
+function open(dialog, onClosed = () => {}) {
+  const close = (result) => {
+    if (!dialog.isConnected) return;
+    dialog.close(); // gives the focus back
     dialog.remove();
-  });
+    if (!document.querySelector("dialog[open]:not(#login)")) opener = undefined; // another dialog may be open
+    onClosed(result);
+  };
+  // Escape fires "cancel" at once, but "close" may come after the user's next key. Some browsers can skip "cancel".
+  for (const name of ["cancel", "close"]) dialog.addEventListener(name, () => close());
+  opener = document.activeElement;
   document.body.append(dialog);
   dialog.showModal();
+  return close;
 }
 
 /** Asks the user to confirm an action that cannot be undone. Resolves to whether they did. */
@@ -131,11 +140,9 @@ export function confirm({ title, text, action }) {
       element("h2", { id: "confirm-title" }, title),
       [text].flat().map((each) => element("p", {}, each)),
       element("div", { class: "row end" },
-        button("Cancel", () => dialog.close(), { class: "quiet", autofocus: true }),
-        button(action, () => dialog.close("confirmed"), { class: "danger" })));
-    open(dialog);
-    // Resolve only after the dialog has closed: until then, `refill` does not replace the button behind it.
-    dialog.addEventListener("close", () => resolve(dialog.returnValue === "confirmed"));
+        button("Cancel", () => close(), { class: "quiet", autofocus: true }),
+        button(action, () => close("confirmed"), { class: "danger" })));
+    const close = open(dialog, (result) => resolve(result === "confirmed"));
   });
 }
 
@@ -150,9 +157,7 @@ export function openForm({ title, action, task }, ...fields) {
     fill(failure);
     try {
       const afterClosing = await task(values);
-      const closed = new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
-      dialog.close();
-      await closed;
+      close();
       await afterClosing?.();
     } catch (error) {
       fill(failure, wordsOf(error));
@@ -163,8 +168,8 @@ export function openForm({ title, action, task }, ...fields) {
     ...fields,
     failure,
     element("div", { class: "row end" },
-      button("Cancel", () => dialog.close(), { class: "quiet" }), element("button", {}, action))));
-  open(dialog);
+      button("Cancel", () => close(), { class: "quiet" }), element("button", {}, action))));
+  const close = open(dialog);
 }
 
 /** Runs the task of a button or form, unless it is already running, and shows its errors. */
