@@ -44,6 +44,18 @@ HOLD_STATUS = """(() => {
         return send(path, { ...options, signal: undefined });
     };
 })()"""
+# JavaScript that delays the answer to the page's next request for messages, until the test calls `release`. The page
+# handles the answer before its next timer fires.
+HOLD_MESSAGES = """(() => {
+    const send = fetch;
+    window.fetch = async (path, options) => {
+        if (!path.includes('/messages')) return send(path, options);
+        window.fetch = send;
+        const text = await (await send(path, options)).text();
+        await new Promise((resolve) => (window.release = resolve));
+        return { ok: true, text: async () => text };
+    };
+})()"""
 # JavaScript that hides the event "close" of dialogs from the page. A busy browser delivers this event late.
 DROP_CLOSE_EVENTS = "addEventListener('close', (event) => event.stopImmediatePropagation(), { capture: true })"
 # JavaScript that finds the controls that a user can operate now. An open dialog blocks all others.
@@ -612,8 +624,13 @@ def test_older_actions_are_listed(browser):
         console = Console(browser, cluster[0])
         console.go("audit")
         console.see("made/100")
+        # A refresh of the newest actions that ends late must not replace the older ones.
+        browser.run(HOLD_MESSAGES)
+        browser.until("window.release")
         console.press("Older")
         console.see("made/0")
+        browser.run("release(), new Promise((resolve) => setTimeout(resolve))")
+        assert "made/0" in browser.text()
         console.expect_focus("Newest")
         console.press("Newest")
         console.see("made/100")

@@ -32,8 +32,15 @@ export function audit(root, { node, signal }) {
     return answer.messages;
   }
 
-  async function show(from) {
-    const messages = await readPage(from);
+  const show = async (from) => showPage(await readPage(from), from);
+
+  async function refresh() {
+    if (!isNewest) return;
+    const messages = await readPage({});
+    if (isNewest) showPage(messages, {}); // the user may have turned the page meanwhile
+  }
+
+  function showPage(messages, from) {
     if (wanted) return; // the user has started a search meanwhile
     if (!messages.length && from.before) return fill(place, "There are no older actions.");
     [oldest, isNewest] = [messages[0]?.id, !from.before];
@@ -76,7 +83,7 @@ export function audit(root, { node, signal }) {
       element("button", {}, "Find")),
     list, row(newest, place, older));
   run(root, () => show({}));
-  repeat(async () => isNewest && show({}), REFRESH_MS, signal);
+  repeat(refresh, REFRESH_MS, signal);
 }
 
 const rowOf = ({ time: at, user, address, action, object, detail, outcome, reason, node }) => [
