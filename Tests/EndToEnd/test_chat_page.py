@@ -149,8 +149,11 @@ def test_the_page_shows_who_is_present_and_who_is_typing(three, connect_client, 
     say(browser, "hello")
     await_typing("stop")
     name = browser.run("document.getElementById('name').value")
-    states = [each.get("state") for each in other.ask("presence", topicName="chat/hall")["members"]]
-    assert {"name": name} in states
+
+    def states():
+        return [each.get("state") for each in other.ask("presence", topicName="chat/hall")["members"]]
+
+    eventually("the other node knows the name", lambda: {"name": name} in states())
     other.close()
     browser.until(f"{here} === 'Here: you'")
     assert browser.trouble == []

@@ -112,10 +112,18 @@ class Console:
         self._follow(f'.tabs [href$="?tab={tab}"]')
 
     def _follow(self, selector):
-        link = f"{USABLE}({json.dumps(selector)})[0]"
-        self._reach(link)
-        if self.browser.run(f"(window.left = document.querySelector('main > *'), {link}.href !== location.href)"):
-            self.browser.key("Enter")
+        self._reach(f"{USABLE}({json.dumps(selector)})[0]")
+        self._open_link()
+
+    def _open_link(self):
+        """Presses Enter on the focused link. If the link leads to another place, waits until the current place is
+        removed, so that the test cannot mistake the old text for the new one."""
+        is_leaving = self.browser.run("""(({ hash }) => {
+            window.left = document.querySelector('main > *');
+            return hash.startsWith('#/') && hash !== location.hash;
+        })(document.activeElement)""")
+        self.browser.key("Enter")
+        if is_leaving:
             self.browser.until("!window.left.isConnected")
 
     def reach(self, text):
@@ -129,7 +137,10 @@ class Console:
 
     def press(self, text):
         """Activates the control that `reach` finds: a link with Enter, and all others with Space."""
-        self.browser.key("Enter" if self.reach(text) == "a" else " ")
+        if self.reach(text) == "a":
+            self._open_link()
+        else:
+            self.browser.key(" ")
 
     def write(self, name, value):
         """Replaces the text of the field with this name. In a drop-down list, it chooses with the arrow keys."""
@@ -156,6 +167,10 @@ class Console:
                 return direction
             self.browser.key("Tab", shift=direction == "back")
         raise AssertionError(f"Tab does not reach {control}")
+
+    def await_idle(self):
+        """Waits until no form, button or section waits for an answer."""
+        self.browser.until("!document.querySelector('[aria-busy]')")
 
     def cells(self):
         return self.browser.run(CELLS)
@@ -216,8 +231,8 @@ def test_connections_of_all_nodes_are_listed_and_closed(three, connect_client, b
     console = Console(browser, three[0])
     console.go("connections")
     console.write("sort", "subscriptions")
-    eventually("the busiest is first", lambda: [row[1] for row in console.cells()][:1] == ["node-3"])
-    assert {row[1] for row in console.cells()} == {"node-1", "node-2", "node-3"}
+    busiest = [["node-3", "3"], ["node-2", "2"], ["node-1", "1"]]
+    eventually("the busiest are first", lambda: [[row[1], row[4]] for row in console.cells()][:3] == busiest)
     name = browser.run("document.querySelector('tbody button').ariaLabel")
     assert name.startswith("Disconnect an unnamed client, at 127.0.0.1, on node-3")
     console.press(name)
@@ -284,6 +299,7 @@ def test_recorded_actions_are_listed_and_searched(guarded, connect_client, brows
     for text in ("console/audited", HOSTILE[:20] + '","address":"127'):
         console.write("text", text)
         console.press("Find")
+        console.await_idle()
         eventually("the action is found", lambda: "console/audited" in [row[4] for row in console.cells()])
     console.write("text", "100%_nothing")
     console.press("Find")
@@ -333,8 +349,8 @@ def test_the_overview_names_a_slow_reader_of_another_node(tmp_path, connect_clie
         console = Console(browser, cluster[0], root)
         console.see("Clients read too slowly: fred on node-2.")
         console.press("Show the longest queues")
-        console.see("too slow")
-        assert console.cells()[0][0] == "fred"
+        console.see("It reads too slowly")
+        eventually("the slow reader is first", lambda: [row[0] for row in console.cells()][:1] == ["fred"])
         console.go("")
         frozen.close()
         console.see("Everything is in order.")
@@ -392,13 +408,13 @@ def test_markup_from_clients_is_shown_as_text(console, node, connect_client, bro
     client.create(name)
     for _ in range(2):
         client.publish(name, {HOSTILE: HOSTILE}, event=HOSTILE, key=HOSTILE, ack="stored")
-    console.go("topics")
+    console.go("topics?search=onerror")  # the topics of other tests could fill the first page
     console.see(name)
     for tab in ("history", "live"):
         console.topic(name, tab)
         console.see("Newest" if tab == "history" else "Waiting")
         if tab == "live":
-            client.publish(name, HOSTILE, event=HOSTILE, key=HOSTILE)
+            client.publish(name, HOSTILE, event=HOSTILE, key=HOSTILE, ack="stored")
         browser.until("document.querySelectorAll('.message').length > 0")
         assert browser.run("document.querySelector('.message code').textContent") == HOSTILE
         console.press(HOSTILE)
@@ -475,20 +491,26 @@ def test_a_form_shows_the_error_of_its_request(console, browser):
     console.expect_focus("Create a topic")
 
 
-def test_topics_are_found_by_any_part_of_their_names(console, node, connect_client):
+def test_topics_are_found_by_any_part_of_their_names(console, node, connect_client, browser):
     client = connect_client(node)
     for number in range(120):
         client.create(f"found/{number:03}/needle" if number % 2 else f"found/{number:03}")
     console.go("topics")
+
+    def search(text):
+        """The page also searches for a part of the text if the typing pauses. Its address shows the current search."""
+        console.write("search", text)
+        browser.until(f"new URLSearchParams(location.hash.split('?')[1]).get('search') === {json.dumps(text)}")
+
     for text, first, count in [
         ("found/", "found/000", 50),
         ("NEEDLE", "found/001/needle", 50),
         ("found/+", "found/000", 50),
         ("found/119/needle", "found/119/needle", 1),
     ]:
-        console.write("search", text)
+        search(text)
         console.await_rows(count, first)
-    console.write("search", "needle")
+    search("needle")
     console.see("1 to 50")
     console.press("Next")
     console.see("51 to 60 of 60")
@@ -532,6 +554,7 @@ def test_live_messages_are_filtered(console, node, connect_client, browser):
     console.write("member", "colour")
     console.write("value", "red")
     console.press("Filter")
+    console.await_idle()
     for number in range(3):
         client.publish("console/tail", {"colour": "blue", "n": number})
 
@@ -674,7 +697,7 @@ def test_a_trace_shows_who_gets_a_message_and_who_does_not(guarded, connect_clie
     eventually("the trace shows both subscribers", lambda: len(console.cells()) == 4)
     console.see("no, filtered out")
     console.see("sale")
-    assert "ann" in browser.run("document.querySelector('.message summary').textContent")
+    browser.until("document.querySelector('.message summary').textContent.includes('ann')")
     console.go("connections")
     console.press("bob")
     console.see("Enter a topic, too, to see why bob does not receive it.")

@@ -45,8 +45,14 @@ def with_rooms(page):
     return page.replace(start, start + blocks("html")[1]).replace(end, "\n" + blocks("js")[0] + end)
 
 
+def await_usable(page, name):
+    """Waits until a user could use an element. The page hides or blocks the chat while it enters a room."""
+    page.until(f"((it) => it.checkVisibility() && !it.closest('[inert]'))(document.getElementById('{name}'))")
+
+
 def submit(page, form, **values):
     """Fills in a form of the page and submits it."""
+    await_usable(page, form)
     page.run(f"""(() => {{
       const form = document.getElementById({json.dumps(form)});
       for (const [name, value] of Object.entries({json.dumps(values)})) {{
@@ -89,6 +95,7 @@ def test_all_features_of_the_page_work_and_it_survives_the_loss_of_a_node(nodes,
     lines = "[...document.querySelectorAll('#messages li')].map((each) => each.textContent)"
 
     def await_lines(page, *expected):
+        await_usable(page, "chat")  # until then, the lines may be those of the previous room
         page.until(f"{lines}.length >= {len(expected)}")
         assert page.run(lines) == list(expected)
 
@@ -124,7 +131,6 @@ def test_all_features_of_the_page_work_and_it_survives_the_loss_of_a_node(nodes,
         for page in (browser, other):
             submit(page, "enter", room="lobby")
             await_lines(page, "ann: Hello <b>", "bob: Hi")
-            page.until("!document.querySelector('main').inert")
         nodes.await_equal_vectors()
 
         followed_node(nodes).kill()
