@@ -288,7 +288,8 @@ def test_all_connections_of_a_user_are_closed(guarded, connect_client, browser):
 
 def test_recorded_actions_are_listed_and_searched(guarded, connect_client, browser):
     user = connect_client(guarded, token(HOSTILE[:20], roles=["user"]))
-    for name in ("console/audited", "console/other"):
+    names = ['console/"quoted"', "console/audited", "console/other"]
+    for name in names:
         user.create(name)
         eventually("the action is recorded", lambda: recorded(guarded, object=name))
     console = Console(browser, guarded, token("root", roles=["admin"]))
@@ -296,15 +297,21 @@ def test_recorded_actions_are_listed_and_searched(guarded, connect_client, brows
     newest = ["console/other", "console/audited"]
     eventually("both are listed", lambda: [row[4] for row in console.cells()][:2] == newest)
     assert console.cells()[0][1:4] == [HOSTILE[:20], "127.0.0.1", "create-topic"]
-    for text in ("console/audited", HOSTILE[:20] + '","address":"127'):
+    # Quotes and percent signs are plain text. They match neither the JSON around the values nor any other text.
+    for text, found in [
+        ("console/audited", ["console/audited"]),
+        (HOSTILE[:20], names),
+        ('"quoted"', ['console/"quoted"']),
+        (HOSTILE[:20] + '","address":"127', []),
+        ("console%audited", []),
+        ("100%_nothing", []),
+    ]:
         console.write("text", text)
         console.press("Find")
         console.await_idle()
-        eventually("the action is found", lambda: "console/audited" in [row[4] for row in console.cells()])
-    console.write("text", "100%_nothing")
-    console.press("Find")
+        assert sorted(row[4] for row in console.cells()) == found, text
+        assert browser.run("document.querySelectorAll('img').length") == 0
     console.see("No recorded action contains this text.")
-    assert browser.run("document.querySelectorAll('img').length") == 0
     assert browser.trouble == []
 
 
@@ -438,6 +445,7 @@ def test_a_topic_is_created_published_to_changed_and_deleted(console, node):
     console.topic("console/life", "publish")
     # JavaScript numbers would lose digits of this value.
     console.write("message", '{"n": 12345678901234567890}')
+    console.write("ack", "stored")  # the history is read only once
     console.press("Publish")
     console.see("Published at")
     console.topic("console/life", "history")
