@@ -9,8 +9,9 @@ package struct Selector: Hashable {
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
     let size: Int
-    /// Computed once, because thousands of subscriptions can share a selector.
-    private let hash: Int
+    /// A hash of all conditions. Selectors are compared by it, because one request can compare a large selector
+    /// thousands of times.
+    private let identity: Fingerprint
     /// A hash of `fields`, used as the key in a cache of match results. Nil if there are only a few fields, because
     /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
@@ -21,18 +22,18 @@ package struct Selector: Hashable {
         let value: ExpectedJSON
     }
 
-    /// A 128-bit hash of a list of fields. It is the key in the cache that remembers whether a message matches those
-    /// fields.
+    /// A 128-bit hash that stands for a list of conditions, because comparing the lists themselves is slow.
     ///
-    /// Using the list itself as the key would save little time: comparing two lists takes almost as long as checking
-    /// the message again. A client cannot construct a collision, because `Hasher` is seeded with a random secret.
+    /// A client cannot construct a collision, because `Hasher` is seeded with a random secret.
     fileprivate struct Fingerprint: Hashable {
         private let first: Int
         private let second: Int
 
-        init(_ fields: [Field]) {
+        init(events: Set<String>? = nil, fields: [Field], headers: [HeaderCondition] = []) {
             var hasher = Hasher()
+            hasher.combine(events)
             hasher.combine(fields)
+            hasher.combine(headers)
             var extended = hasher
             extended.combine(1)
             first = hasher.finalize()
@@ -58,12 +59,8 @@ package struct Selector: Hashable {
         size =
             (events ?? []).reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
             + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.value.size }
-        fingerprint = fields.count >= Self.fingerprintThreshold ? Fingerprint(fields) : nil
-        var hasher = Hasher()
-        hasher.combine(events)
-        hasher.combine(fields)
-        hasher.combine(headers)
-        hash = hasher.finalize()
+        fingerprint = fields.count >= Self.fingerprintThreshold ? Fingerprint(fields: fields) : nil
+        identity = Fingerprint(events: events, fields: fields, headers: headers)
     }
 
     /// - Throws: a refusal if an expected value is not valid JSON, if there is more than one condition on the event
@@ -121,12 +118,9 @@ package struct Selector: Hashable {
         return headers.allSatisfy { $0.matches(message) }
     }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(hash) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(identity) }
 
-    package static func == (left: Selector, right: Selector) -> Bool {
-        left.hash == right.hash && left.events == right.events && left.fields == right.fields
-            && left.headers == right.headers
-    }
+    package static func == (left: Selector, right: Selector) -> Bool { left.identity == right.identity }
 }
 
 extension Command.Condition {

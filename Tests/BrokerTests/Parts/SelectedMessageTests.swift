@@ -33,6 +33,32 @@ struct SelectedMessageTests {
         #expect(results == [true, false])
     }
 
+    @Test("has selectors that are equal only if all their conditions are")
+    func equality() throws {
+        let conditions: [[Command.Condition]] = [
+            [], [.anyEvent([])], [.event("a")], [.event("b")], [.anyEvent(["a", "b"])],
+            [.field("a", equals: Array("1".utf8))], [.field("a", equals: Array("2".utf8))],
+            [.headers(.header("a", .exists))], [.headers(.not(.header("a", .exists)))],
+            [.headers(.all([]))], [.headers(.any([]))],
+        ]
+        let selectors = try (conditions + conditions).map { try Broker.Selector($0, limit: 1_000) }
+        #expect(Set(selectors).count == conditions.count)
+    }
+
+    @Test("has selectors that are compared in constant time")
+    func costOfEquality() throws {
+        let costs = try [1, 2_000].map { (size: Int) -> Int? in
+            let text = Array(("\"" + String(repeating: "x", count: size) + "\"").utf8)
+            let pair = try (0..<2).map { _ in try Broker.Selector([.field("a", equals: text)], limit: 65_536) }
+            var isEqual = false
+            let cost = InstructionCount.ofSecondRun { isEqual = pair[0] == pair[1] }
+            #expect(isEqual)
+            return cost
+        }
+        guard let small = costs[0], let large = costs[1] else { return }
+        #expect(large < small + 100)
+    }
+
     @Test("quotes only the start of a key in a refusal", arguments: ["k", "\u{301}"], ["[[[[[[[[[]]]]]]]]]", "{"])
     func longKey(character: String, value: String) {
         let condition = Command.Condition.field(String(repeating: character, count: 10_000), equals: Array(value.utf8))
