@@ -102,6 +102,27 @@ struct ManyTopicsTests {
         #expect(bench.lists.count == Self.count)
     }
 
+    @Test("ends a subscription with a grant before the client's queued jobs have run", arguments: [true, false])
+    func revokedGrant(isLive: Bool) {
+        bench.create("z")
+        var subscribe = Command.Subscribe(filters: [filter("z")])
+        subscribe.channel.grant = .read
+        if isLive { bench.send(.subscribe(subscribe), from: client) }
+        begin(.follow("a/#"), turns: 0)
+        if !isLive { bench.send(.subscribe(subscribe), from: client) }
+        for _ in 0..<10 { bench.send(.unsubscribe([filter("+/x")]), from: client) }
+        bench.send(.unsubscribe([filter("z")]), from: client)
+        while bench.hasWorkLeft {
+            bench.publish("z", "secret")
+            bench.deliver()
+            bench.turn()
+        }
+        let lines = bench.lines(client)
+        #expect(lines.contains("subscribed z {}") == isLive, "\(lines)")
+        #expect(lines.last == "unsubscribed z" && !lines.contains { $0.contains("secret") }, "\(lines)")
+        #expect(bench.shard.pendingCount(of: client) == 0)
+    }
+
     @Test("looks at no more topics in a turn than it may, whether they are followed, left or forbidden")
     func bound() {
         for wildcard in ["a/#", "#", "+/+"] {

@@ -478,12 +478,21 @@ final class TopicWorker {
     }
 
     /// Queues an unsubscribe request behind the session's earlier jobs.
+    ///
+    /// A subscription with a grant (extra rights on its topic) ends immediately, and only the reply waits. Otherwise a
+    /// client could keep a revoked grant by queueing many jobs.
     func enqueueUnsubscribe(
         _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         context.sessions[sessionIndex].deferReply()
         context.sessions[sessionIndex].hold(bytes: filters.pendingBytes + reference.pendingBytes)
         let number = turn.nextNumber()
+        if topicWork.isBusy(with: context.sessions[sessionIndex].connection) {
+            let granted = filters.filter { filter in
+                filter.exact.flatMap { context.sessions[sessionIndex].principal.grants[$0] } != nil
+            }
+            _ = unsubscribe(granted, number: number, reference, sessionIndex, &turn)
+        }
         runOrEnqueue(.unsubscribe(filters, reference, number: number), sessionIndex, &turn)
     }
 
