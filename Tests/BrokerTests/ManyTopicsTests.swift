@@ -123,6 +123,47 @@ struct ManyTopicsTests {
         #expect(bench.shard.pendingCount(of: client) == 0)
     }
 
+    @Test("sends no message of a forbidden topic that the access check has not reached", arguments: [true, false])
+    func uncheckedTopic(changesToken: Bool) {
+        bench.create("z", mask: .ownerOnly)
+        let alice = bench.open(1)
+        for text in ["a/#", "z"] {
+            bench.send(.follow(text), from: alice)
+            bench.settle()
+        }
+        // This change takes no right away. The message must arrive, and must not hide the next change.
+        bench.run { $0.setAccess(.standard, into: &$1) }
+        bench.publish("z", "allowed")
+        bench.deliver()
+        #expect(bench.lines(alice).last == "event z A:1 allowed")
+        if changesToken {
+            bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: alice)
+        } else {
+            bench.run { $0.setAccess(AccessPolicy(roles: [:]), into: &$1) }
+        }
+        _ = bench.lines(alice)
+        bench.publish("z", "secret")
+        bench.deliver()
+        #expect(bench.lines(alice) == ["ended z PERMISSION_DENIED"])
+    }
+
+    @Test("sends no page from the log of a forbidden topic that the access check has not reached")
+    func uncheckedPage() {
+        bench.create("z", mask: .ownerOnly)
+        bench.publish("z", "secret")
+        bench.deliver()
+        let alice = bench.open(1)
+        bench.send(.follow("a/#"), from: alice)
+        bench.settle()
+        bench.send(.follow("z", since: .start(.beginning)), from: alice)
+        bench.answerRead()
+        #expect(bench.reads.count == 1)
+        bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: alice)
+        _ = bench.lines(alice)
+        bench.settle()
+        #expect(bench.lines(alice) == ["ended z PERMISSION_DENIED"])
+    }
+
     @Test("looks at no more topics in a turn than it may, whether they are followed, left or forbidden")
     func bound() {
         for wildcard in ["a/#", "#", "+/+"] {

@@ -17,6 +17,7 @@ final class Deliverer: RecordDeliverer {
     private let groups: QueueGroupHandler
     private let consumerHandler: ConsumerHandler
     private let topicUpdater: TopicUpdater
+    private let subscriptionLifecycle: SubscriptionLifecycle
     private let costlyUsers: CostlyUsers
     private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
@@ -27,7 +28,7 @@ final class Deliverer: RecordDeliverer {
         context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds,
         retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
         groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int,
-        fence: DeliveryFence, costlyUsers: CostlyUsers
+        fence: DeliveryFence, costlyUsers: CostlyUsers, subscriptionLifecycle: SubscriptionLifecycle
     ) {
         self.fence = fence
         self.context = context
@@ -40,6 +41,7 @@ final class Deliverer: RecordDeliverer {
         self.groups = groups
         self.consumerHandler = consumerHandler
         self.topicUpdater = topicUpdater
+        self.subscriptionLifecycle = subscriptionLifecycle
         self.costlyUsers = costlyUsers
         backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
     }
@@ -130,6 +132,7 @@ final class Deliverer: RecordDeliverer {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
         guard message.offset > head else { return 0 }
+        subscriptionLifecycle.enforceChangedRights(in: topic, &turn)
         let item = context.topics[topic].isNumbered ? numbering.numbered(item, message, topic, &turn) : item
         if monitoring.isTracing { monitoring.trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1

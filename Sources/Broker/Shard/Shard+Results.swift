@@ -42,6 +42,9 @@ extension Shard {
             }
         case .follow(let connection, let topic):
             reads.endRead(of: connection, &turn) { sessionIndex, turn in
+                if context.topics[ifKnown: topic] != nil {
+                    subscriptionLifecycle.enforceChangedRights(in: topic, &turn)
+                }
                 guard let refusal = catchUp.pageRead(id, result, sessionIndex, topic, &turn) else { return }
                 subscriptionLifecycle.endFeed(sessionIndex, topic, because: refusal, &turn)
             }

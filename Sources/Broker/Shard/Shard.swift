@@ -115,7 +115,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, consumers: consumers, monitoring: monitoring, feeds: feeds, retained: retained,
             numbering: numbering, consumerSender: consumerSender, groups: groups, consumerHandler: consumerHandler,
             topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence,
-            costlyUsers: CostlyUsers(context: context, consumers: consumers, feeds: feeds, catchUp: catchUp))
+            costlyUsers: CostlyUsers(context: context, consumers: consumers, feeds: feeds, catchUp: catchUp),
+            subscriptionLifecycle: subscriptionLifecycle)
         publisher = Publisher(
             context: context, acknowledger: acknowledger, monitoring: monitoring, retained: retained,
             rowDeletions: rowDeletions, presence: presence, validator: validator, deliverer: deliverer)

@@ -391,6 +391,19 @@ final class SubscriptionLifecycle {
         endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
+    /// Stops delivering a topic to the sessions that have just lost the right to read it. Call this before sending the
+    /// topic's followers anything new.
+    ///
+    /// After a change of rights, a background job checks all topics of the session. Clients can delay that job by
+    /// queueing other work, so a topic with new messages must not wait for it.
+    func enforceChangedRights(in topic: TopicIndex, _ turn: inout Turn) {
+        guard topicWork.needsFollowerCheck(of: topic) else { return }
+        let unchecked = context.topics[topic].followers { sessionIndex in
+            topicWork.isUnchecked(context.sessions[sessionIndex].connection)
+        }
+        for sessionIndex in unchecked { checkFeedAccess(sessionIndex, topic, &turn) }
+    }
+
     /// Starts the session's next postponed wildcard subscription. Does nothing while the session is at the limit
     /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {

@@ -88,6 +88,10 @@ package final class TopicWork {
     private var resuming: Set<ConnectionID> = []
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
+    /// The sessions whose rights have changed, and whose access check has not yet covered all the topics they follow.
+    private var uncheckedSessions: Set<ConnectionID> = []
+    /// The topics whose followers have all been checked since the last change of any session's rights.
+    private var checkedTopics: Set<TopicIndex> = []
 
     package init(topicsPerTurn: Int) {
         precondition(topicsPerTurn > 0, "a turn must be able to look at a topic")
@@ -177,6 +181,28 @@ package final class TopicWork {
         resuming.remove(connection)
         unreadTopics[connection] = nil
         suspended.remove(connection)
+        markChecked(connection)
+    }
+
+    // MARK: Unfinished access checks
+
+    /// Notes that a session may be following topics that it may no longer read.
+    func markUnchecked(_ connection: ConnectionID) {
+        uncheckedSessions.insert(connection)
+        checkedTopics = []
+    }
+
+    /// Notes that a session's access check has covered all the topics that it follows.
+    func markChecked(_ connection: ConnectionID) {
+        if uncheckedSessions.remove(connection) != nil, uncheckedSessions.isEmpty { checkedTopics = [] }
+    }
+
+    func isUnchecked(_ connection: ConnectionID) -> Bool { uncheckedSessions.contains(connection) }
+
+    /// Whether the caller must check the followers of a topic. After a change of rights, this returns true at most once
+    /// for each topic.
+    func needsFollowerCheck(of topic: TopicIndex) -> Bool {
+        !uncheckedSessions.isEmpty && checkedTopics.insert(topic).inserted
     }
 
     // MARK: Backpressure

@@ -47,6 +47,7 @@ final class TopicWorker {
     /// Checks a session's permissions now, or queues the check. See ``runOrEnqueue(_:_:_:)``.
     func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
+        topicWork.markUnchecked(connection)
         if topicWork.isBusy(with: connection) || topicWork.isExhausted {
             topicWork.appendAccessCheck(of: connection)
         } else {
@@ -315,6 +316,8 @@ final class TopicWorker {
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
         check.followed = followed[portion.endIndex...]
+        // A session's newest check runs before its older ones. So an older check cannot clear the mark too early.
+        if portion.endIndex == followed.endIndex { topicWork.markChecked(context.sessions[sessionIndex].connection) }
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
             return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
         }
