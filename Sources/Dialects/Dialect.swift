@@ -104,7 +104,8 @@ package protocol Dialect: AnyObject {
     /// Returns a binary message to send just before the node closes the connection; nil for none.
     func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]?
 
-    /// Returns the requests that must still run after the connection has closed. They get no replies.
+    /// Returns the requests that must still run after the connection has closed. They get no replies. Any later
+    /// call must return no requests.
     func finalRequests() -> [Request]
 
     /// Whether to close the connection after this reply. The WebSocket close code is 1000 (normal).

@@ -6,6 +6,7 @@ import Model
 final class Bench {
     var shard: Shard
     let ledger: TestLedger
+    let fence = DeliveryFence()
     var now = Now(monotonic: .zero, wall: WallTime(milliseconds: 1_700_000_000_000))
     /// The messages that each client has received, as text.
     private(set) var heard: [ConnectionID: [String]] = [:]
@@ -57,7 +58,8 @@ final class Bench {
         shard = Shard(
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
-            topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep)
+            topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
+            fence: fence)
     }
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.

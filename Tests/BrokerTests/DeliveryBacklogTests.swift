@@ -112,23 +112,39 @@ struct DeliveryBacklogTests {
     @Test("lets a request wait for a topic that it creates on first use")
     func firstUse() {
         submit(burst, from: publisher)
-        var publish = Command.Publish(topic: topic("new"), payload: [49])
-        publish.createsTopic = TopicDefaults()
-        #expect(submit([.publish(publish)], from: bystander) == 0)
+        #expect(submit([publishToNewTopic], from: bystander) == 0)
         #expect(bench.ledger.definition(of: topic("new")) != nil)
         #expect(received() == [1, 2, 3])
         finish()
-        #expect(submit([.publish(publish)], from: bystander) == 1)
+        #expect(submit([publishToNewTopic], from: bystander) == 1)
         #expect(!bench.ledger.head(topic("new")).offsets.isEmpty)
     }
 
-    @Test("delivers all messages at once for a request that needs them and cannot be postponed")
+    @Test("refuses a request that needs undelivered messages and cannot be postponed")
     func cannotWait() {
         #expect(submit(burst + [.ping], from: publisher, mayStopEarly: false) == 31)
         #expect(received() == [1, 2, 3])
-        #expect(submit([.follow("quiet")], from: publisher, mayStopEarly: false) == 1)
+        _ = bench.lines(bystander)
+        #expect(submit([.follow("quiet"), publishToNewTopic, .ping], from: bystander, mayStopEarly: false) == 3)
+        #expect(bench.lines(bystander).map { $0.hasPrefix("refused") } == [true, true, false])
+        #expect(received().isEmpty)
+        finish()
         #expect(received() == Array(4...30))
-        #expect(!bench.shard.isBehind)
+    }
+
+    @Test("delivers nothing past the fence, even for a request that needs a later record at once")
+    func fence() {
+        for number in 1...10 { _ = bench.ledger.publish([draft("\(number)")]) }
+        bench.fence.follow { [last = bench.ledger.lastSequence] in last }
+        let position = bench.fence.raise()
+        for number in 11...20 { _ = bench.ledger.publish([draft("\(number)")]) }
+        _ = bench.lines(bystander)
+        submit([publishToNewTopic], from: bystander, mayStopEarly: false)
+        #expect(received() == Array(1...10))
+        #expect(bench.lines(bystander).map { $0.hasPrefix("refused") } == [true])
+        bench.fence.lower(position)
+        finish()
+        #expect(received() == Array(11...20))
     }
 
     @Test("counts a new group towards the limits before its record is delivered")
@@ -219,6 +235,12 @@ struct DeliveryBacklogTests {
         #expect([reply, request, reply, request, small].map(outcome) == ["2000", "2000", "failed", "busy", "0"])
         budget.release(2_000)
         #expect([reply, reply].map(outcome) == ["2000", "failed"])
+    }
+
+    private var publishToNewTopic: Command {
+        var publish = Command.Publish(topic: topic("new"), payload: [49])
+        publish.createsTopic = TopicDefaults()
+        return .publish(publish)
     }
 
     private func draft(_ text: String) -> Draft {

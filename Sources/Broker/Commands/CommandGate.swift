@@ -17,16 +17,16 @@ final class CommandGate {
     /// Prepares to run a request. Returns false if the request cannot run yet.
     ///
     /// A request can depend on log records that this event loop has not processed yet. In that case, this method may
-    /// process some or all of those records.
+    /// process some of those records, up to the work limit of one delivery step.
+    ///
+    /// - Parameter mayWait: whether the caller can retry the request later. If not, the request may run before the
+    ///   client's earlier messages are delivered.
     func prepare(_ request: Request, _ sessionIndex: SessionIndex, arrival: UInt64, mayWait: Bool, _ turn: inout Turn)
         -> Bool
     {
         if request.command.prerequisite == .allRecords { deliverer.deliverPending(&turn) }
-        guard mayWait else {
-            if lacksRecords(for: request.command, arrival: arrival) { deliverer.deliverAll(&turn) }
-            return true
-        }
-        if deliverer.isBehind, context.sessions[sessionIndex].lastWrite > context.topics.deliveredThrough,
+        guard mayWait || deliverer.isBehind else { return true }
+        if mayWait, deliverer.isBehind, context.sessions[sessionIndex].lastWrite > context.topics.deliveredThrough,
             !request.mayOvertakeOwnWrites
         {
             return false
@@ -36,7 +36,7 @@ final class CommandGate {
     }
 
     /// Whether the command depends on records that this event loop has not processed yet.
-    func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
+    private func lacksRecords(for command: Command, arrival: UInt64) -> Bool {
         guard deliverer.isBehind else { return false }
         if context.topics.deliveredThrough < arrival, command.prerequisite == .allRecords { return true }
         guard context.hasUnappliedTopicChange else { return false }
@@ -70,4 +70,9 @@ final class CommandGate {
         }
         return true
     }
+}
+
+extension Refusal {
+    /// The answer to a request that cannot wait, but needs records that the event loop has not delivered yet.
+    static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
 }

@@ -75,15 +75,15 @@ final class Deliverer: RecordDeliverer {
         deliverStep(&turn)
     }
 
-    /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
+    /// Delivers all waiting records up to the ``DeliveryFence``. This can block the loop for seconds, so it is only for
+    /// work that cannot wait.
     func deliverAll(_ turn: inout Turn) { deliverAll(through: context.ledger.drainMailbox(), &turn) }
 
-    /// Delivers the records in the backlog, and then those in `batch`. The caller must first move all records from the
-    /// loop's mailbox into `batch`.
+    /// Delivers the records in the backlog, and then those in `batch`. Records behind the ``DeliveryFence`` stay in the
+    /// backlog. The caller must first move all records from the loop's mailbox into `batch`.
     func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
-        deliverBacklog(upTo: .max, through: .max, &turn)
-        backlog.fill(with: (batch, false))
-        deliverBacklog(upTo: .max, through: .max, &turn)
+        backlog.append(restOfMailbox: batch)
+        deliverBacklog(upTo: .max, through: fence.limit, &turn)
     }
 
     /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`.

@@ -6,8 +6,8 @@ import Model
 /// the affected subscriptions. To stay responsive, the shard delivers in short *steps*. Between steps, the event loop
 /// sends the output and checks whether its sockets need attention.
 ///
-/// The shard refills the backlog only when the backlog is empty. So the backlog never holds more records than fit in a
-/// mailbox.
+/// The shard normally refills the backlog only when the backlog is empty. So the backlog rarely holds more records than
+/// fit in a mailbox.
 ///
 /// Some work must wait until certain records are delivered; see ``Prerequisite`` and ``WaitingInputs``.
 struct DeliveryBacklog {
@@ -34,6 +34,12 @@ struct DeliveryBacklog {
     /// Stores records from the mailbox. The backlog must be empty.
     mutating func fill(with mail: (batch: [Sequenced], hasMore: Bool)) {
         (records, start, hasMoreInMailbox) = (mail.batch, 0, mail.hasMore)
+    }
+
+    /// Adds records behind those in the backlog. `batch` must hold everything that was still in the mailbox.
+    mutating func append(restOfMailbox batch: [Sequenced]) {
+        records += batch
+        hasMoreInMailbox = false
     }
 
     /// Notes that the records before `index` are delivered.

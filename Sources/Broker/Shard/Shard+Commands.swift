@@ -12,7 +12,7 @@ extension Shard {
     /// - Parameters:
     ///   - mayStopEarly: whether to stop at the first request that must wait. A request must wait if it depends on
     ///     undelivered records (``Prerequisite``). A request that could change a topic must also wait while too many
-    ///     topic changes are pending.
+    ///     topic changes are pending. If false, a request that depends on undelivered records is refused.
     ///   - arrival: the local sequence number of the node's newest record when the requests arrived. The requests do
     ///     not wait for later records. When you retry the requests, pass the same number again.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
@@ -39,7 +39,11 @@ extension Shard {
                 publisher.sequence(&publishes, &turn)
             }
             if known == nil, !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
-                break
+                if mayStopEarly { break }
+                publisher.sequence(&publishes, &turn)
+                for _ in 0..<request.command.replyCount { turn.refuse(.loopIsBehind, connection, request.reference) }
+                count += 1
+                continue
             }
             count += 1
             if context.sessions.chargeRequest(of: connection, &turn) { context.counters[.holds] += 1 }
@@ -52,12 +56,6 @@ extension Shard {
         }
         publisher.sequence(&publishes, &turn)
         return count
-    }
-
-    /// Whether the shard may have to deliver all its records to run this command without postponing it. Such a delivery
-    /// ignores ``holdRecords(after:)``.
-    package func mayDeliverAll(for command: Command, arrival: UInt64) -> Bool {
-        gate.lacksRecords(for: command, arrival: arrival) || mayChangeTopic(command)
     }
 
     /// Whether a command may create, change or delete a topic. Some topics are created on first use.

@@ -7,7 +7,7 @@ protocol RecordDeliverer: AnyObject {
     /// progress.
     func deliverPending(_ turn: inout Turn)
 
-    /// Delivers all waiting records, however long that takes.
+    /// Delivers all waiting records up to the ``DeliveryFence``, however long that takes.
     func deliverAll(_ turn: inout Turn)
 }
 
@@ -163,7 +163,8 @@ package final class ShardContext {
     /// consumer. Does nothing if a delivery is already in progress.
     func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
 
-    /// Delivers all waiting records. This can block the loop for seconds, so it is only for work that cannot wait.
+    /// Delivers all waiting records up to the ``DeliveryFence``. This can block the loop for seconds, so it is only for
+    /// work that cannot wait.
     func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
 
     /// Returns the number to compare with this event loop's limit on presence entries, before `user` adds an entry.

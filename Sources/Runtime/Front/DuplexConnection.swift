@@ -53,10 +53,24 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         super.init(dialect: dialect, form: form, loop: loop, opening: opening)
     }
 
+    /// Ends the session, unless the client's last requests must wait. In that case, ``runTurn()`` calls this method
+    /// again after they have run.
     override func disconnected() {
         dueTimer?.cancel()
+        if !loop.isStopping { submitFinalRequests() }
+        guard !input.hasPostponedRequests else { return scheduleTurn() }
         super.disconnected()
         branches = nil
+    }
+
+    /// Submits the requests that the protocol adapter still holds after the socket has closed.
+    private func submitFinalRequests() {
+        guard let connection, stage != .closed else { return }
+        var requests: [(connection: ConnectionID, request: Request)] = []
+        for request in dialect.finalRequests() { append(request, of: connection, to: &requests) }
+        guard !requests.isEmpty else { return }
+        stage = .ending
+        execute(requests, arrival: .max, mayPostpone: true)
     }
 
     override var heldBytes: Int { super.heldBytes + input.heldBytes }
@@ -114,8 +128,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ends the session now, unless the event loop has used up its time for processing input. Returns true if the
-    /// session was ended.
+    /// Ends the session now, unless the event loop has used up its time for processing input, or the client's last
+    /// requests must wait. Returns true if the session was ended.
     ///
     /// Ending a session removes all its subscriptions. Without the time check, many sockets that close at once could
     /// stall the loop.
@@ -125,7 +139,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             disconnected()
             return 0
         }
-        return result != nil
+        return result != nil && stage == .closed
     }
 
     override func finishPostponedWork() { scheduleTurn() }
@@ -184,8 +198,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits all postponed requests at once, followed by `requests`. This can be slow: the event loop may first have
-    /// to deliver every record in its mailbox.
+    /// Submits all postponed requests at once, followed by `requests`. Call this only before closing the connection: a
+    /// request is refused if it depends on a record that the event loop has not delivered yet.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -324,13 +338,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             requests.append((connection, Self.rateLimitCharge))
             requests.append((session, request))
         case .end(let branch):
-            submitAll(&requests)
+            // The broker skips any postponed requests of the ended session.
+            submit(&requests, mayPostpone: true)
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
-            submit(&requests)
+            submit(&requests, mayPostpone: true)
             writeReply(frame(opcode, text))
         case .sendBinary(let bytes):
-            submit(&requests)
+            submit(&requests, mayPostpone: true)
             writeReply(frame(.binary, bytes))
         case .close(1000, let reason):
             // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may have

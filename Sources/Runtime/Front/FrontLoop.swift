@@ -191,18 +191,13 @@ package final class FrontLoop {
         jobs.add(id, as: kind, of: connection, start: start)
     }
 
-    /// Submits all requests immediately. This can take long: a request may depend on a record that the loop has not
-    /// delivered yet. The loop may then have to deliver all waiting records first.
+    /// Submits all requests immediately. A request is refused if it depends on a record that the loop has not delivered
+    /// yet. So use this method only for requests that depend on no record, or whose connection is closing.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
-        if !waitingInputs.isEmpty,
-            requests.contains(where: { shard.mayDeliverAll(for: $0.request.command, arrival: arrival) })
-        {
-            runAllWaitingInputs()
-        }
         shard.execute(requests, arrival: arrival, at: settings.clock(), into: &effects)
         // If the requests published messages, deliver them without waiting for a wakeup.
         if isDeliveryUnderway { executeEffects() } else { deliver() }
@@ -317,13 +312,6 @@ package final class FrontLoop {
         shard.holdRecords(after: waitingInputs.nextSequence)
         if runWaitingInput() { return true }
         return !shard.isDeliveryHeld && shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
-    }
-
-    /// Runs the waiting inputs without a pause. Their effects are only queued, as in ``catchUpIfPolling()``.
-    private func runAllWaitingInputs() {
-        let wasExecuting = exchange(&isExecuting, with: true)
-        while !waitingInputs.isEmpty, advanceWaitingInputs() {}
-        isExecuting = wasExecuting
     }
 
     private func scheduleDelivery(afterPause: Bool) {

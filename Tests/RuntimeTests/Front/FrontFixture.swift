@@ -262,6 +262,13 @@ private struct NoQuery: QueryHandle {
 final class EndlessMail: Sendable {
     private let flows = Atomic<Bool>(false)
     private let slices = Atomic<Int>(0)
+    private let stalls = Atomic<Bool>(false)
+
+    /// While this is true, the loop stays behind: it gets no records, unless it takes all of them at once.
+    var isStalled: Bool {
+        get { stalls.load(ordering: .sequentiallyConsistent) }
+        set { stalls.store(newValue, ordering: .sequentiallyConsistent) }
+    }
 
     func begin() { flows.store(true, ordering: .sequentiallyConsistent) }
 
@@ -291,6 +298,7 @@ private final class LoneLedger: Ledger {
     }
 
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
+        if mail?.isStalled == true { return ([], true) }
         guard let mail, mail.flowsOn() else { return (drainMailbox(), false) }
         for _ in 0..<count { _ = append(.member(MemberRecord(node: NodeID(rawValue: 2), name: "other"))) }
         return (drainMailbox(), true)

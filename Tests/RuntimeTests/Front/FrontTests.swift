@@ -252,6 +252,32 @@ struct FrontTests {
         }
     }
 
+    @Test("lets the last message of a disconnected MQTT client wait while the loop is behind")
+    func lastMessageWaits() async throws {
+        let mail = EndlessMail()
+        var settings = FrontSettings()
+        settings.mqtt.connectLimit = .seconds(3_600)
+        try await FrontFixture.run(settings: settings, mail: mail) { fixture in
+            let port = fixture.front.ports[0]
+            mail.isStalled = true
+            defer { mail.isStalled = false }
+            port.wake()
+            // This node never finishes opening an MQTT session, so it decodes the PUBLISH only after the disconnect.
+            let connect: [UInt8] = [0x10, 13, 0, 4] + Array("MQTT".utf8) + [4, 2, 0, 0, 0, 1, 0x63]
+            let publishToNewTopic: [UInt8] = [0x30, 4, 0, 1, 0x74, 0x31]
+            try await fixture.connect { client in
+                try await client.send(connect + publishToNewTopic)
+                client.finish()
+                _ = try await client.rest()
+            }
+            // Each call gives the loop a turn, so the loop has time to handle the disconnect.
+            for _ in 0..<20 { try #require(await port.figures().shard[.published] == 0) }
+            mail.isStalled = false
+            while await port.figures().counters[.openConnections] > 0 { await Task.yield() }
+            #expect(await port.figures().shard[.published] == 1)
+        }
+    }
+
     @Test("lets a client authenticate with its first message, and closes it after a timeout")
     func firstMessage() async throws {
         var shardSettings = ShardSettings()
