@@ -4,6 +4,24 @@ import Testing
 
 @Suite("A shard with many wildcard subscribers")
 struct TopicChangeBudgetTests {
+    @Test("counts a check for each connection that is setting up a responder", arguments: [1, 30])
+    func pendingResponders(connections: Int) {
+        let bench = Bench(receiversPerStep: 25)
+        bench.create("work")
+        let responders = (1...connections).map { bench.open(UInt32($0)) }
+        // The other nodes never confirm, so these subscriptions stay unfinished.
+        for number in 0..<60 { bench.send(.follow("work", responds: true), from: responders[number % connections]) }
+        let (client, reference) = (bench.open(0), RequestReference(id: nil, method: "test"))
+        let requests = [PermissionMask.ownerOnly, .standard, .ownerOnly, .standard].map { mask in
+            let change = Command.changeTopic(topic("work"), retention: nil, permission: mask)
+            return (connection: client, request: Request(reference: reference, command: change))
+        }
+        var count = 0
+        bench.run { count = $0.execute(requests, mayStopEarly: true, at: bench.now, into: &$1) }
+        // With 30 connections, the first change uses up the step. The second is written, but not applied yet.
+        #expect(count == (connections == 1 ? 4 : 2))
+    }
+
     @Test("stops a batch of requests after a few topics were created or deleted")
     func stopsEarly() {
         let bench = Bench(receiversPerStep: 25)

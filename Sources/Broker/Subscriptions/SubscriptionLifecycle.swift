@@ -355,13 +355,14 @@ final class SubscriptionLifecycle {
     ///
     /// The subscription itself is not cancelled here, because its last setup step checks the permissions again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
-        for task in context.subscriptions.announcingTasks(in: name) {
-            guard let sessionIndex = context.sessions.index(of: task.connection) else { continue }
+        for (connection, pending) in context.subscriptions.pendingAnnouncements(in: name) {
+            turn.countUpdates(1)
+            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
             let participant = context.sessions[sessionIndex].participant
-            if task.responds, !mayRespond(sessionIndex, in: name) {
+            if pending.responders > 0, !mayRespond(sessionIndex, in: name) {
                 requests.unregisterResponder(name, participant, &turn)
             }
-            if task.group != nil, !mayJoinGroup(sessionIndex, in: name) {
+            if pending.members > 0, !mayJoinGroup(sessionIndex, in: name) {
                 groupMembers.leaveGroup(in: name, participant, &turn)
             }
         }

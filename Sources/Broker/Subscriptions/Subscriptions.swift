@@ -17,8 +17,8 @@ package struct Subscriptions {
     /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
     private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
-    /// For each topic, the ids of the tasks that are setting up a responder or a group member.
-    private var announcing: [TopicName: Set<SubscribeTask.ID>] = [:]
+    /// For each topic, the connections that are setting up a responder or a group member.
+    private var announcing: [TopicName: [ConnectionID: PendingAnnouncements]] = [:]
     private var interests: Interests
 
     /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm that they will forward
@@ -113,11 +113,26 @@ package struct Subscriptions {
         _modify { yield &tasks[existing: id] }
     }
 
-    /// Returns a topic's subscriptions that are still being set up, oldest first. Includes only those that will answer
-    /// requests or join a group.
-    func announcingTasks(in topic: TopicName) -> [SubscribeTask] {
-        guard let ids = announcing[topic] else { return [] }
-        return ids.sorted().compactMap { tasks[$0] }
+    /// How many of a connection's unfinished subscriptions to one topic will answer requests or join a group.
+    struct PendingAnnouncements {
+        var responders = 0
+        var members = 0
+    }
+
+    /// Returns the connections that are setting up a responder or a group member in a topic. Each connection appears
+    /// once, even if it has sent thousands of such requests.
+    func pendingAnnouncements(in topic: TopicName) -> [(key: ConnectionID, value: PendingAnnouncements)] {
+        announcing[topic]?.sorted { $0.key < $1.key } ?? []
+    }
+
+    /// Updates `announcing`. `change` is 1 for a new task, and -1 for a task that has ended.
+    private mutating func countAnnouncements(of task: SubscribeTask, change: Int) {
+        guard task.responds || task.group != nil, let name = task.filter.exact else { return }
+        var pending = announcing[name]?[task.connection] ?? PendingAnnouncements()
+        if task.responds { pending.responders += change }
+        if task.group != nil { pending.members += change }
+        announcing[name, default: [:]][task.connection] = pending.responders + pending.members > 0 ? pending : nil
+        if announcing[name]?.isEmpty == true { announcing[name] = nil }
     }
 
     /// Stores the task for a subscription that cannot be activated immediately. The task tracks the subscription's
@@ -131,7 +146,7 @@ package struct Subscriptions {
         sessions[sessionIndex].tasks[task.filter, default: []].insert(id)
         task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
         tasks[id] = task
-        if task.responds || task.group != nil, let name = task.filter.exact { announcing[name, default: []].insert(id) }
+        countAnnouncements(of: task, change: 1)
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
@@ -140,10 +155,7 @@ package struct Subscriptions {
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
-        if let name = task.filter.exact {
-            announcing[name]?.remove(id)
-            if announcing[name]?.isEmpty == true { announcing[name] = nil }
-        }
+        countAnnouncements(of: task, change: -1)
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
         if let sessionIndex = sessions.index(of: task.connection) {
             sessions[sessionIndex].tasks[task.filter]?.remove(id)
