@@ -250,6 +250,30 @@ struct ManyTopicsTests {
         #expect(events() == ["event a/07 A:2 1"])
     }
 
+    @Test("spreads queued requests for single topics over several turns")
+    func queuedNamedTopics() {
+        begin(.follow("a/#"), turns: 0)
+        for _ in 0..<50 { bench.send(.unsubscribe([filter("a/07")]), from: client) }
+        for _ in 0..<50 { bench.send(.follow("a/07"), from: client) }
+        var replies: [Int] = []
+        for _ in 0..<200 {
+            bench.turn()
+            replies.append(bench.lines(client).count)
+        }
+        #expect(replies.reduce(0, +) == 101 && replies.allSatisfy { $0 <= 2 * Self.perTurn }, "\(replies)")
+    }
+
+    @Test("visits no topics to unsubscribe from wildcards that the client does not have")
+    func unknownWildcards() {
+        bench.send(.follow("a/#"), from: client)
+        bench.settle()
+        _ = bench.lines(client)
+        bench.send(.unsubscribe([filter("+/+"), filter("#")]), from: client)
+        bench.turn()
+        #expect(bench.lines(client) == ["unsubscribed +/+", "unsubscribed #"])
+        #expect(bench.lists.count == Self.count)
+    }
+
     @Test("does not let a queued unsubscribe cancel a later subscribe")
     func subscribeAfterQueuedUnsubscribe() {
         bench.send(.follow("a/#"), from: client)

@@ -40,6 +40,8 @@ package final class TopicWork {
         let filters: [TopicFilter]
         let reference: RequestReference
         var topics: LeftTopics
+        /// The units of work for each topic. The removed wildcards count too, because topics are compared with them.
+        let costPerTopic: Int
     }
 
     /// The topics that still have to be checked after a client has unsubscribed from wildcards.

@@ -61,8 +61,18 @@ final class TopicWorker {
     /// Runs the queued jobs, up to the work limit for one iteration of the event loop.
     func workOnTopics(_ turn: inout Turn) {
         topicWork.resetBudget()
-        while !topicWork.isExhausted, let (connection, job) = topicWork.next() { work(on: job, of: connection, &turn) }
+        while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
+            let (left, cost) = (topicWork.left, leastCost(of: job))
+            work(on: job, of: connection, &turn)
+            // Some jobs search no topics, and so have spent nothing. But thousands of them can be queued.
+            if topicWork.left == left { topicWork.spend(cost, costing: 1) }
+        }
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
+    }
+
+    /// The units of work that a queued job costs even if it searches no topics.
+    private func leastCost(of job: TopicWork.Job) -> Int {
+        if case .unsubscribe(let filters, _, _) = job { max(1, filters.count) } else { 1 }
     }
 
     /// Whether a job affects only topics that the client has named without wildcards. Such a job is cheap, so it may
@@ -274,7 +284,7 @@ final class TopicWorker {
     private func leave(_ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job?
     {
         var leaving = leaving
-        let cost = context.sessions[sessionIndex].wildcards.costPerTopic
+        let cost = leaving.costPerTopic
         let isDone: Bool
         switch leaving.topics {
         case .matching(let filter, let last):
@@ -349,8 +359,15 @@ final class TopicWorker {
         _ filters: [TopicFilter], number: UInt64, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
-        for filter in filters {
-            for id in context.sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
+        let cost = context.sessions[sessionIndex].wildcards.costPerTopic
+        // Only wildcards that the session really has can affect its topics. Their number of shapes is limited.
+        var wildcards: [TopicFilter] = []
+        var seen: Set<TopicFilter> = []
+        for filter in filters where seen.insert(filter).inserted {
+            let tasks = context.sessions[sessionIndex].tasks[filter]?.sorted() ?? []
+            // Looking at about 16 tasks costs as much as one topic.
+            topicWork.spend(tasks.count / 16, costing: 1)
+            for id in tasks {
                 // A subscription that was requested after this `unsubscribe` normally stays. Subscriptions of
                 // responders and group members are the exception. They are cancelled too, because this `unsubscribe`
                 // could make the other nodes forget them.
@@ -361,6 +378,7 @@ final class TopicWorker {
                     id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
             if let old = context.sessions[sessionIndex].subscriptions[filter] {
+                if filter.exact == nil { wildcards.append(filter) }
                 presence.chargeLeaving(filter, old, context.sessions[sessionIndex].participant, at: turn.now.monotonic)
             }
             subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
@@ -368,16 +386,16 @@ final class TopicWorker {
         for topic in Set(filters.compactMap { $0.exact.flatMap { context.topics.index(of: $0) } }).sorted() {
             subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
         }
-        let wildcards = filters.filter { $0.exact == nil }
         if wildcards.count == 1, wildcards[0].literalParent != nil {
             let left = TopicWork.LeftTopics.matching(wildcards[0], after: nil)
-            return TopicWork.Leaving(filters: filters, reference: reference, topics: left)
+            return TopicWork.Leaving(filters: filters, reference: reference, topics: left, costPerTopic: cost)
         }
         // Put the wildcards in a tree, so that each topic of the session is checked only once against all of them.
         var tree = FilterTree<Void>()
         for filter in wildcards { tree[filter] = () }
         let followed = wildcards.isEmpty ? [] : context.sessions[sessionIndex].feeds.keys.sorted()
-        return TopicWork.Leaving(filters: filters, reference: reference, topics: .among(followed[...], tree))
+        return TopicWork.Leaving(
+            filters: filters, reference: reference, topics: .among(followed[...], tree), costPerTopic: cost)
     }
 
     /// Asks the log for the subscription's start position in each of the given topics. This step is skipped if the
